@@ -17,12 +17,12 @@ const page = await screen.open(login);
 const authorization = `Bearer ${login.split('token=')[1]}`;
 const get = async (path) => (await fetch(ana.api + path, { headers: { authorization } })).json();
 
-// Each part logs its start, holds 20 MB, and waits for its signal. Input 3 fails, unless the cause was fixed.
+// Each part logs its start, and waits for its signal while `dd` holds 20 MiB. It fails if it is marked as bad, unless the cause was fixed.
 const sweep = await submit(ana, ['--name', 'sweep', '--array', `1-${PARTS}`], `
-  echo "start $(date +%s%3N)"; held=$(head -c 20000000 /dev/zero | tr '\\0' x); mkdir -p out; echo 0.5 > out/loss.csv
-  until [ -e ${signals}/{index} ] || [ -e ${signals}/all ]; do sleep 0.1; done
+  echo "start $(date +%s%3N)"; mkdir -p out; echo 0.5 > out/loss.csv
+  dd if=/dev/zero bs=20M count=1 2>/dev/null | until [ -e ${signals}/{index} ] || [ -e ${signals}/all ]; do sleep 0.1; done
   echo "end $(date +%s%3N)"
-  [ {index} != 3 ] || [ -e ${signals}/fixed ] || { seq 20000 >&2; echo '<b>loss is NaN</b>' >&2; exit 7; }`);
+  [ ! -e ${signals}/bad-{index} ] || [ -e ${signals}/fixed ] || { seq 20000 >&2; echo '<b>loss is NaN</b>' >&2; exit 7; }`);
 
 /** Returns each part's state and times, according to its own log alone. */
 async function logged() {
@@ -49,15 +49,20 @@ async function pressByKeyboard(name) {
 }
 
 let parts;
+let badPart;
 
 test('the Overview says what runs, what waits and who uses the pool', async () => {
   await eventually(async () => assert.equal(counted(await logged()), `4 running, ${PARTS - 4} queued`));
-  const first = inState(await logged(), 'running').map(({ part }) => part + 1);
-  signal(...first, 3);
+  const [badInput, ...goodInputs] = inState(await logged(), 'running').map(({ part }) => part + 1);
+  badPart = badInput - 1;
+  // A failure is final only on a host that has delivered a success.
+  signal(...goodInputs);
+  await eventually(async () => assert.equal((await get(`/v1/tasks/${sweep}`)).progress.parts.done, 3));
+  signal(`bad-${badInput}`, badInput);
   // Four parts run again once the released ones have ended.
   await eventually(async () => {
     parts = await logged();
-    assert.match(counted(parts), new RegExp(`^${first.filter((input) => input !== 3).length} done, 1 failed, 4 running`));
+    assert.match(counted(parts), /^3 done, 1 failed, 4 running/);
   });
   await submit(ana, ['--name', 'wide', '--cpus', '2'], 'true');
 
@@ -80,12 +85,13 @@ test('one click leads to the progress, the failure and the parts, as the termina
   await shows(page, '#task-counts', new RegExp(`^${PARTS} parts: ${counted(parts)}$`));
   await shows(page, '#task-estimate', /^about \d+ (s|min) left$/);
   await shows(page, '#task-command', /^sh -c '.*until \[ -e .*# part 0$/s);
-  await shows(page, '#task-failure', /^Part 2 \(input 3\) on (ana|ben) exited with code 7\./);
+  const failure = `${badPart} \\(input ${badPart + 1}\\) on (ana|ben) exited with code 7`;
+  await shows(page, '#task-failure', new RegExp(`^Part ${failure}\\.`));
   await shows(page, '#result-body .block', /\n20000\n<b>loss is NaN<\/b>\n$/);
 
   const terminal = await ana.run('task', 'show', sweep);
   assert.match(terminal, new RegExp(`^progress .* ${PARTS} parts: ${counted(parts)}\nestimate +about \\d+ (s|min).* left$`, 'm'));
-  assert.match(terminal, /^part 2 \(input 3\) on (ana|ben) exited with code 7\n( {2}\| \d+\n)+ {2}\| <b>loss is NaN<\/b>$/m);
+  assert.match(terminal, new RegExp(`^part ${failure}\n( {2}\\| \\d+\n)+ {2}\\| <b>loss is NaN</b>$`, 'm'));
 
   const states = (rows) => rows.map(([name, state]) => `${name} ${state.split(' ')[0]}`);
   const expected = parts.map(({ part, state }) => `Part ${part} (input ${part + 1}) ${state}`);
@@ -143,6 +149,26 @@ test('a cancelled task is retried until it is done', async () => {
   await page.locator('#task-failure').waitFor({ state: 'hidden' });
   assert.equal(counted(await logged()), `${PARTS} done`);
   assert.deepEqual(screen.complaints.filter((text) => !/status of 409.*files$/.test(text)), []);
+});
+
+test('a first failure is shown while it waits for a busy host, and a cancellation keeps it', async () => {
+  const id = await submit(ana, ['--array', '0-7'], `until [ -e ${signals}/crash-{index} ]; do sleep 0.1; done; echo 'no such file' >&2; exit 9`);
+  const running = () => get(`/v1/tasks/${id}/parts?status=running`);
+  await eventually(async () => assert.equal((await running()).length, 4));
+  const [{ part }] = await running();
+  signal(`crash-${part}`);
+
+  await page.goto(`${ana.api}/#/tasks/${id}`);
+  const cause = `${part} \\(input ${part}\\) needs an attempt on another host, because the one on (ana|ben) exited with code 9`;
+  await shows(page, '#task-failure', new RegExp(`^Part ${cause}\\.`));
+  await page.getByRole('link', { name: 'Show its output' }).click();
+  await shows(page, '#tail-stderr pre', /^no such file\n$/);
+  assert.match(await ana.run('task', 'show', id), new RegExp(`^part ${cause}\n {2}\\| no such file$`, 'm'));
+
+  await page.getByRole('button', { name: 'Cancel task' }).click();
+  await shows(page, '#task-badge', /^cancelled$/);
+  await shows(page, '#task-counts', /^8 parts: 1 failed,/);
+  await shows(page, '#result-body .block', /^no such file\n$/);
 });
 
 test("a login can repeat neither another person's job nor one that may reach the network", async () => {

@@ -101,7 +101,7 @@ pub struct PartRow {
     pub part: u32,
     pub name: String,
     pub status: PartStatus,
-    /// Why the part has failed or was stopped, as text that continues a sentence about the part.
+    /// Why the part has failed, was stopped or must run again, as text that continues a sentence about the part.
     pub cause: Option<String>,
     /// `None` unless the program is known to have started. A result from the cache has none.
     pub time: Option<PartTime>,
@@ -120,6 +120,12 @@ pub struct PartRow {
 }
 
 impl PartRow {
+    /// Returns whether the part has failed on one host, and waits for an attempt on another.
+    #[must_use]
+    pub const fn awaits_retry(&self) -> bool {
+        self.status.is_waiting() && self.cause.is_some()
+    }
+
     /// Returns a part without a name that has not been placed.
     #[must_use]
     pub const fn queued(part: u32) -> Self {

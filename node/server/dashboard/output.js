@@ -2,8 +2,8 @@
 
 import { preview, unpack } from './archive.js';
 import { request } from './client.js';
-import { nodeName, withNames } from './directory.js';
-import { cause, partLabel } from './parts.js';
+import { withNames } from './directory.js';
+import { awaitsRetry, describePart } from './parts.js';
 import { at, block, blockText, bytes, command, commandLine, draw, element, say, sentence, short } from './text.js';
 
 /** Larger outputs are fetched only on request. */
@@ -40,10 +40,9 @@ export async function showOutput(task, row, isCurrent) {
     clearOutput();
     return draw(at('result-body'), 'none', () => hint(task.model_call ? 'The history stores no prompts or answers.' : 'There is no such part.'));
   }
-  const place = typeof row.host === 'number' ? ` on ${nodeName(row.host)}` : '';
-  say(at('result-sum'), `${task.parts > 1 ? partLabel(row) : 'The program'}${place} ${cause(row) || `is ${row.status}`}`);
+  say(at('result-sum'), describePart(task, row));
   const isLoadedWhole = row.result && row.result.output.size <= AUTOMATIC_BYTES;
-  const hasTails = !isLoadedWhole && row.status !== 'queued' && Boolean(row.result || task.resources);
+  const hasTails = awaitsRetry(row) || (!isLoadedWhole && row.status !== 'queued' && Boolean(row.result || task.resources));
   const hasLiveFiles = row.status === 'running' && Boolean(task.resources);
   // A host that does not answer must not hide the rest of the page.
   const [tails, files] = await Promise.all([

@@ -21,12 +21,22 @@ let nextStart = 0;
 let onPageChange = () => {};
 
 /** Names a part as the terminal does. A bare number as its name would look like a second index. @param {Api['PartRow']} row */
-export const partLabel = ({ part, name }) => (name ? `Part ${part} (${/^\d+$/.test(name) ? `input ${name}` : name})` : `Part ${part}`);
+const partLabel = ({ part, name }) => (name ? `Part ${part} (${/^\d+$/.test(name) ? `input ${name}` : name})` : `Part ${part}`);
 export const partLink = (part) => `#/tasks/${route.id}?part=${part}`;
 export const runTime = (us) => (us < 100e6 ? delay(us) : span(us / 1e6));
 
 /** Says how a part has failed. The text continues a sentence that starts with the part. @param {Api['PartRow']} row */
-export const cause = (row) => withNames(row.cause ?? '');
+const cause = (row) => withNames(row.cause ?? '');
+
+/** Returns whether a part has failed on one host, and waits for an attempt on another. @param {Api['PartRow']} row */
+export const awaitsRetry = (row) => Boolean(row.cause) && (row.status === 'queued' || row.status === 'unfinished');
+
+/** States a part's host, and its status or its failure. @param {Api['TaskStatus']} task @param {Api['PartRow']} row */
+export function describePart(task, row) {
+  // The host of a part that waits is its next one.
+  const place = typeof row.host === 'number' && !awaitsRetry(row) ? ` on ${nodeName(row.host)}` : '';
+  return `${task.parts > 1 ? partLabel(row) : 'The program'}${place} ${cause(row) || `is ${row.status}`}`;
+}
 
 /** @typedef {{ row: Api['PartRow'], usage?: Omit<Api['PartUsage'], 'part'> | null, cpus?: number }} Line */
 

@@ -3,7 +3,7 @@
 import { post, read } from './client.js';
 import { isMembershipClosed, loadMembers, nodeName, withNames } from './directory.js';
 import { clearOutput, showOutput } from './output.js';
-import { cause, loadPage, partLabel, partLink, resetTable, runTime, showMachines, showTable } from './parts.js';
+import { awaitsRetry, describePart, loadPage, partLink, resetTable, runTime, showMachines, showTable } from './parts.js';
 import { poll } from './poll.js';
 import { counts, estimate, progressBar } from './progress.js';
 import { onRoute, route, setHeading } from './router.js';
@@ -165,7 +165,10 @@ function reserved({ cpus, memory_bytes: memory, gpus, time_ms: timeMs }) {
 function used() {
   const cpuUs = usages.reduce((sum, usage) => sum + usage.cpu_us, overview?.cpu_us ?? 0);
   const peak = Math.max(overview?.peak_memory_bytes ?? 0, ...usages.map((usage) => usage.peak_memory_bytes));
-  return [['CPU time used', cpuUs ? runTime(cpuUs) : null], ['Memory used per part', peak ? `up to ${bytes(peak)}` : null]];
+  const { running = 0, paused = 0, unreachable = 0, finishing = 0 } = task?.progress.parts ?? {};
+  const omitted = running + paused + unreachable + finishing - usages.length;
+  const scope = omitted > 0 ? `, not counting ${plural(omitted, 'part')} in progress` : '';
+  return [['CPU time used', cpuUs ? runTime(cpuUs) + scope : null], ['Memory used per part', peak ? `up to ${bytes(peak)}` : null]];
 }
 
 /** @param {Api['Bill']} bill @param {boolean} isNative */
@@ -191,12 +194,11 @@ function showOverview(task, overview) {
   if (at('task-command').textContent !== line) at('task-command').textContent = line;
   showMachines(overview);
 
-  const failed = overview.notable.find((row) => row.status === 'failed');
+  const failed = overview.notable.find((row) => row.status === 'failed' || awaitsRetry(row));
   at('task-failure').hidden = !failed;
   if (!failed) return;
-  const place = typeof failed.host === 'number' ? ` on ${nodeName(failed.host)}` : '';
   const others = task.parts_failed > 1 ? ` ${plural(task.parts_failed - 1, 'other part has', 'other parts have')} failed too.` : '';
-  say(at('task-failure').firstChild, sentence(`${task.parts > 1 ? partLabel(failed) : 'The program'}${place} ${cause(failed)}`) + others);
+  say(at('task-failure').firstChild, sentence(describePart(task, failed)) + others);
   at('task-failure').lastChild.href = partLink(failed.part);
 }
 

@@ -87,7 +87,7 @@ impl TaskView {
         let has_parts = task.parts > 0;
         let overview = if has_parts { client.parts_overview(&task.id)? } else { PartsOverview::default() };
         let is_running = task.progress.count(PartStatus::Running) > 0;
-        let failed = overview.notable.iter().filter(|row| row.has_failed()).take(QUOTED_PARTS_MAX);
+        let failed = overview.notable.iter().filter(|row| has_error(row)).take(QUOTED_PARTS_MAX);
         let failed: Vec<u32> = failed.map(|row| row.part).collect();
         let last_lines = in_parallel(&failed, |part| {
             let mut tail = Tail::default();
@@ -204,12 +204,19 @@ impl TaskView {
         let scope = if self.task.parts > 1 { " in the largest part" } else { "" };
         let cpu = (cpu_us > 0).then(|| format!("{} of CPU time", cpu_time(cpu_us)));
         let memory = (peak_bytes > 0).then(|| format!("up to {} of memory{scope}", units::size(peak_bytes)));
-        cpu.into_iter().chain(memory).reduce(|cpu, memory| format!("{cpu}, {memory}"))
+        let total = cpu.into_iter().chain(memory).reduce(|cpu, memory| format!("{cpu}, {memory}"))?;
+        let started = [PartStatus::Running, PartStatus::Paused, PartStatus::Unreachable, PartStatus::Finishing];
+        let in_progress: usize = started.into_iter().map(|status| self.task.progress.count(status) as usize).sum();
+        Some(match in_progress.saturating_sub(self.usage.len()) {
+            0 => total,
+            omitted => format!("{total}; not counting {} in progress", count(omitted, "part")),
+        })
     }
 
     /// Lists the parts that need attention, with the CPU time and memory of native runs or else with fuel.
     fn write_parts(&self, out: &mut Output) {
-        let (mut queued, mut rows): (Vec<_>, Vec<_>) = self.overview.notable.iter().partition(|row| is_waiting(row));
+        let (mut queued, mut rows): (Vec<_>, Vec<_>) =
+            self.overview.notable.iter().partition(|row| row.status.is_waiting());
         queued.truncate(QUEUED_ROWS_MAX);
         rows.append(&mut queued);
         rows.sort_by_key(|row| row.part);
@@ -285,14 +292,16 @@ impl TaskView {
     fn write_failures(&self, out: &mut Output) {
         let task = &self.task;
         let mut higher_limits = HigherLimits::default();
-        if self.overview.notable.iter().any(PartRow::has_failed) {
+        if self.overview.notable.iter().any(has_error) {
             out.line("");
         }
-        for row in self.overview.notable.iter().filter(|row| row.has_failed()) {
+        for row in self.overview.notable.iter().filter(|row| has_error(row)) {
             if let Some(result) = &row.result {
                 higher_limits.add(&result.exit, task.resources);
             }
-            let place = row.host.map(|host| format!(" on node {host}")).unwrap_or_default();
+            // The host of a part that waits is its next one.
+            let place =
+                row.host.filter(|_| row.has_failed()).map(|host| format!(" on node {host}")).unwrap_or_default();
             let sentence = row.cause.as_ref().map(|cause| self.names.replace_in(&format!("{place} {cause}")));
             out.line(part_label(row) + &sentence.unwrap_or_default());
             out.lines(self.errors.get(&row.part).into_iter().flatten().map(|line| format!("  | {line}")));
@@ -321,8 +330,8 @@ impl TaskView {
     }
 }
 
-fn is_waiting(row: &PartRow) -> bool {
-    matches!(row.status, PartStatus::Queued | PartStatus::Unfinished)
+fn has_error(row: &PartRow) -> bool {
+    row.has_failed() || row.awaits_retry()
 }
 
 /// Returns whether every part that succeeds may go through this stage.

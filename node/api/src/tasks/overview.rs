@@ -130,6 +130,7 @@ impl PartsOverview {
 fn rank(row: &PartRow) -> (u8, u32) {
     let urgency = match row.status {
         PartStatus::Failed => 0,
+        _ if row.awaits_retry() => 1,
         PartStatus::Unreachable | PartStatus::Stopped => 1,
         PartStatus::Running | PartStatus::Paused | PartStatus::Finishing => 2,
         PartStatus::Queued | PartStatus::Unfinished => 3,

@@ -286,6 +286,12 @@ impl TaskState {
 }
 
 impl PartStatus {
+    /// Returns whether the part has neither ended nor a run in progress.
+    #[must_use]
+    pub const fn is_waiting(self) -> bool {
+        matches!(self, Self::Queued | Self::Unfinished)
+    }
+
     /// Returns whether a part with this status can change only through a retry.
     #[must_use]
     pub const fn has_ended(self) -> bool {

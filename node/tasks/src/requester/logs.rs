@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use mesh30k_api::calls::Content;
 use mesh30k_api::tasks::{LogChunk, LogSource, PartTails, StoppedLog, StoppedLogs, StreamTail};
+use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_native::TAIL_BYTES_MAX;
 use mesh30k_tasks_core::order::RunId;
@@ -79,14 +80,19 @@ impl Task {
         Ok(LogChunk { source: Some(source), has_ended, data: Content::new(bytes) })
     }
 
-    /// Returns the ends of a part's streams: from its result, or else from the host of its latest run.
+    /// Returns the ends of a part's streams: from its result, or else from the host of its latest run. A part that
+    /// waits for a second attempt has those of its first.
     ///
     /// # Errors
     /// Fails like [`Self::log`].
     pub async fn tails(&self, part: u32) -> Result<PartTails, TaskError> {
         let row = self.part(part).ok_or_else(|| no_such_part(part))?;
-        if row.result.is_some() {
-            let lease = self.peek_output(part).await?;
+        let archive = match row.result {
+            Some(_) => Some(self.peek_output(part).await?),
+            None if row.status.is_waiting() => self.doubted_output(part),
+            None => None,
+        };
+        if let Some(lease) = archive {
             let tails = blocking(move || read_tails(File::open(lease.path())?)).await;
             return tails.map_err(|error| TaskError::Unavailable(format!("cannot read the output: {error}")));
         }
@@ -101,6 +107,13 @@ impl Task {
             Ok(None) => Ok(PartTails::default()),
             Err(failure) => Err(TaskError::Unavailable(failure.to_string())),
         }
+    }
+
+    /// Returns the output of a part's failed first attempt, unless it has been evicted.
+    fn doubted_output(&self, part: u32) -> Option<Lease> {
+        let output = self.0.task.record().doubted_result(part)?.output;
+        let services = &self.0.context.services;
+        services.blobs.get(services.me(), &output)
     }
 
     /// Asks the hosts for the logs of the attempts that ended without a result, of one part or of all.

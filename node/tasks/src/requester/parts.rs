@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_api::calls::Content;
-use mesh30k_api::tasks::{PartRow, PartStatus, PartUsage, PartsOverview};
+use mesh30k_api::tasks::{PartResult, PartRow, PartStatus, PartUsage, PartsOverview};
 use mesh30k_blobs::Blobs;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_tasks_core::order::RunId;
@@ -130,14 +130,17 @@ impl Task {
     fn row(&self, record: &TaskRecord, live: &LiveRuns, part: u32) -> Option<PartRow> {
         let name = self.0.task.submission().spec.parts.get(part as usize)?.name.clone();
         let state = record.parts().get(part as usize)?;
+        let status = record.part_status(part, live)?;
         let cause = match (state.result(), state.failure()) {
             (Some(result), _) => (result.exit.code() != 0).then(|| result.exit.to_string()),
-            (None, failure) => failure.map(|failure| format!("has no result: {failure}")),
+            (None, Some(failure)) => Some(format!("has no result: {failure}")),
+            (None, None) if status.is_waiting() => record.doubted_result(part).and_then(cause_of_retry),
+            (None, None) => None,
         };
         Some(PartRow {
             part,
             name,
-            status: record.part_status(part, live)?,
+            status,
             cause,
             time: record.part_time(part, live, now()),
             result: state.result().cloned(),
@@ -147,6 +150,10 @@ impl Task {
             archive: None,
         })
     }
+}
+
+fn cause_of_retry(doubted: &PartResult) -> Option<String> {
+    Some(format!("needs an attempt on another host, because the one on node {} {}", doubted.run?.host, doubted.exit))
 }
 
 fn inline_archives(rows: Vec<PartRow>, read: impl Fn(&BlobRef) -> Option<Vec<u8>>) -> Vec<PartRow> {
@@ -175,7 +182,6 @@ fn read_archive(blobs: &Blobs, me: NodeId, output: &BlobRef) -> Option<Vec<u8>> 
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_api::tasks::PartResult;
     use mesh30k_types::output::Exit;
 
     use super::*;

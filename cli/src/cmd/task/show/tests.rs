@@ -101,6 +101,17 @@ fn verbose_output_adds_routine_steps_and_carbon_sources() {
 }
 
 #[test]
+fn part_that_waits_for_a_second_attempt_shows_its_first_error() {
+    let task = fixtures::task(0x56, TaskState::Running, &[(PartStatus::Queued, 30)]);
+    let mut rows: Vec<_> = (0..30).map(PartRow::queued).collect();
+    rows[25].host = Some(ANA);
+    rows[25].cause = Some("needs an attempt on another host, because the one on node 2 exited with code 7".to_owned());
+    let mut view = view(task, &["python3", "train.py"], rows);
+    view.errors.insert(25, vec!["ValueError: loss is NaN".to_owned()]);
+    assert_snapshot!(shown(&view, false));
+}
+
+#[test]
 fn queued_task() {
     assert_snapshot!(shown(&view(fixtures::waiting(), &["python3", "train.py"], vec![PartRow::queued(0)]), false));
 }

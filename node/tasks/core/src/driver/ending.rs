@@ -53,8 +53,9 @@ impl<E: Effects> Driver<'_, E> {
             return None;
         }
         let cause = cause.clone();
-        for (result, _) in std::mem::take(&mut self.doubted).into_values() {
-            self.count_discarded(&result);
+        // No other run will replace these failures now, and their output tells the user what went wrong.
+        for (part, (result, run)) in std::mem::take(&mut self.doubted) {
+            self.finish(part, *result, run);
         }
         let failure = match cause {
             Cause::Cancelled => return Some((TaskState::Cancelled, None)),

@@ -29,6 +29,8 @@ impl<E: Effects> Driver<'_, E> {
                 Ok(Obtained::Free(result, run)) => self.finish(part, *result, run),
                 Err(AttemptError::Detached) if !self.is_group() => {
                     self.effects.count_lost(id);
+                    // The part must stay open, so that a retry can collect the silent host's result.
+                    self.discard_doubted(part);
                     self.effects.log(Event::Detached { part, on });
                 }
                 Ok(Obtained::Payable(..)) | Err(_) => self.effects.count_lost(id),
@@ -106,7 +108,10 @@ impl<E: Effects> Driver<'_, E> {
             (Obtained::Free(result, _), Verdict::Doubted) if self.doubted.contains_key(&part) => {
                 self.count_discarded(&result);
             }
-            (Obtained::Free(result, run), Verdict::Doubted) => _ = self.doubted.insert(part, (result, run)),
+            (Obtained::Free(result, run), Verdict::Doubted) => {
+                self.effects.log(Event::Doubted { part, result: (*result).clone() });
+                self.doubted.insert(part, (result, run));
+            }
             (Obtained::Payable(execution, run), _) => {
                 self.drop_other_runs(part);
                 self.dispatcher.on_paying(part);
@@ -169,8 +174,14 @@ impl<E: Effects> Driver<'_, E> {
         self.effects.log(Event::PartFailed { part, failure });
     }
 
+    fn discard_doubted(&mut self, part: u32) {
+        if let Some((result, _)) = self.doubted.remove(&part) {
+            self.count_discarded(&result);
+        }
+    }
+
     /// Counts the emissions of a result that no part gets.
-    pub(super) fn count_discarded(&mut self, result: &PartResult) {
+    fn count_discarded(&mut self, result: &PartResult) {
         if let Some(run) = result.run {
             self.effects.log(Event::ExtraRun { footprint: run.footprint });
         }
@@ -178,9 +189,7 @@ impl<E: Effects> Driver<'_, E> {
 
     /// A verification continues, so that a hedge does not hide a lie.
     fn drop_other_runs(&mut self, part: u32) {
-        if let Some((result, _)) = self.doubted.remove(&part) {
-            self.count_discarded(&result);
-        }
+        self.discard_doubted(part);
         for on in self.candidates_of(part) {
             if !self.is_verifying((part, on)) {
                 self.abort((part, on));

@@ -358,4 +358,9 @@ pub enum Event {
         /// Whether the parts with a non-zero exit code run again too.
         failed: bool,
     },
+    /// A part's program has failed, but its host may be at fault. The part waits for another run.
+    Doubted {
+        part: u32,
+        result: PartResult,
+    },
 }

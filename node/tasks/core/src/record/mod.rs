@@ -177,6 +177,7 @@ impl TaskRecord {
             Event::Warned { warning } => self.on_warned(warning),
             Event::ModelCallsCharged { total } => self.model_calls_cost = total,
             Event::Detached { part, on } => _ = self.detached.insert((part, on)),
+            Event::Doubted { part, result } => self.on_doubted(at, part, result),
             Event::PartFailed { part, failure } => self.on_part_failed(at, part, failure),
             Event::OutputRead { part } => self.on_output_read(part),
             Event::OutputLost { part } => self.on_output_lost(at, part),

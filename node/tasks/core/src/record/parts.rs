@@ -73,6 +73,8 @@ pub(super) struct PartHistory {
     next_attempt: u32,
     /// The run that has given the result, or else the one that was placed last.
     latest: Option<Box<PlacedRun>>,
+    /// The failure for which the waiting part runs again.
+    doubted: Option<Box<PartResult>>,
     /// When this node got the output of the part's result.
     pub(super) delivered: Option<TimeMs>,
     /// Number of placements since the task was submitted or retried.
@@ -179,6 +181,12 @@ impl TaskRecord {
     #[must_use]
     pub fn latest_run(&self, part: u32) -> Option<&PlacedRun> {
         self.histories.get(part as usize)?.latest.as_deref()
+    }
+
+    /// Returns the failed result of a part that waits for another run, because its host may have been at fault.
+    #[must_use]
+    pub fn doubted_result(&self, part: u32) -> Option<&PartResult> {
+        self.histories.get(part as usize)?.doubted.as_deref()
     }
 
     /// Returns the runs that may be in progress for a part, in the order in which they were placed.
@@ -313,6 +321,15 @@ impl TaskRecord {
         }
     }
 
+    pub(super) fn on_doubted(&mut self, at: TimeMs, part: u32, result: PartResult) {
+        let Some(run) = result.run.filter(|_| self.waiting.contains(&part)) else { return };
+        let detail = format!("the attempt on node {} {}; the cause may be that host", run.host, result.exit);
+        self.note(at, Some(part), Stage::Retried, detail);
+        if let Some(history) = self.histories.get_mut(part as usize) {
+            history.doubted = Some(Box::new(result));
+        }
+    }
+
     pub(super) fn on_part_failed(&mut self, at: TimeMs, part: u32, failure: Failure) {
         if self.waiting.contains(&part) {
             // The end of a task with one part says the same.
@@ -408,6 +425,7 @@ impl TaskRecord {
         {
             group.delivered.insert(part);
         }
+        history.doubted = None;
         *old = state;
     }
 }

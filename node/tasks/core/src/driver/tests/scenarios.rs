@@ -217,6 +217,30 @@ fn broken_host_gets_few_parts() {
 }
 
 #[test]
+fn failure_that_waits_for_a_busy_host_is_reported_and_survives_the_end_of_the_task() {
+    let setup = Setup { broken: Some(B), ..Setup::new(Kind::Native, vec![10 * MINUTE_MS; 2], &[0, 1, 1]) };
+    let cancelled = simulate(&setup, &Schedule(vec![(Fault::Cancellation, 30_000, 31_000)]), 0);
+    let timed_out = simulate(&Setup { timeout_ms: Some(30_000), ..setup }, &Schedule::default(), 0);
+    for ending in [cancelled, timed_out] {
+        let note = "the attempt on node 2 exited with code 1; the cause may be that host";
+        assert_eq!(timeline(&ending, Stage::Retried), [note]);
+        assert_eq!((ending.record.results().count(), ending.record.parts_failed()), (2, 1));
+    }
+}
+
+#[test]
+fn failure_of_a_second_run_does_not_keep_a_retry_from_collecting_the_first() {
+    let setup = Setup { broken: Some(B), ..Setup::new(Kind::Native, vec![12 * MINUTE_MS], &[0, 1, 1]) };
+    let faults = [
+        (Fault::Partition(A), 10 * MINUTE_MS, 19 * MINUTE_MS),
+        (Fault::Cancellation, 17 * MINUTE_MS, 17 * MINUTE_MS + SECOND_MS),
+        (Fault::Retry, 25 * MINUTE_MS, 25 * MINUTE_MS + SECOND_MS),
+    ];
+    let ending = run(&setup, &faults);
+    assert_eq!((starts(&ending).len(), result(&ending)), (2, (A, Exit::Code(0))));
+}
+
+#[test]
 fn task_waits_for_its_only_host_to_wake() {
     let ending = one_part(Kind::Native, SECOND_MS, &[0, 1], &[(Fault::Suspension(A), 0, 60 * MINUTE_MS)]);
     assert_eq!((starts(&ending).len(), ending.record.state()), (1, TaskState::Done));
