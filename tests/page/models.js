@@ -9,7 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { eventually } from './browser.js';
 
 /** Every answer takes at least this long. */
-export const ANSWER_MS = 20;
+const ANSWER_MS = 20;
 
 /**
  * Starts a server that looks like llama.cpp's. It answers "What is N * 7?" correctly for N up to `skill`.

@@ -3,9 +3,10 @@
 import assert from 'node:assert/strict';
 import { json } from 'node:stream/consumers';
 import { after, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { eventually, isAccessible, launch, newWindow, shows, tableRows } from './browser.js';
 import { machine } from './machine.js';
-import { ANSWER_MS, attach, checkModels, modelServer, serveModels } from './models.js';
+import { attach, checkModels, modelServer, serveModels } from './models.js';
 
 const [program] = process.argv.slice(2);
 const settings = { MESH30K_RESOURCES_BACK_OFF_WHEN_BUSY: 'false' };
@@ -92,9 +93,6 @@ test('scores are those of the logged answers, and overrule the sizes', async () 
   assert.equal(await page.textContent('#advice-reasons'), advice);
   await shows(page, '#models-sum', /^4 models, 4 loaded$/);
   await eventually(agreesWithTerminal);
-
-  const speed = parseInt((await rows('#model-list'))[0][4], 10);
-  assert.ok(speed > 0 && speed <= 1000 * medium.log[0].usage.completion_tokens / ANSWER_MS, `${speed} tokens/s`);
 });
 
 test('voters that agree spare the strongest model', async () => {
@@ -178,7 +176,12 @@ test('a login is not the owner, and cannot raise the spending limit', async () =
   await page.locator('#ask-form option[value=secret]').waitFor({ state: 'attached' });
   await ask('secret', 'What is 3 * 7?');
   await shows(page, '#ask-said', /does not allow calls from tokens, logins or other agents/);
+  await ask('council', 'What is 3 * 7?');
+  await shows(page, '#ask-said', /Votes: \d for 21/);
+  assert.doesNotMatch(await page.textContent('#ask-calls'), /secret/);
   assert.deepEqual(secret.log, []);
+  const { advice } = await (await fetch(`${ana.api}/v1/model-list?words=secret`)).json();
+  assert.match(advice.reasons.at(-1), /^The model secret answers only this node's owner/);
 
   const status = async (path, body, bearer = token) => {
     const headers = { authorization: `Bearer ${bearer}`, 'content-type': 'application/json' };
@@ -190,6 +193,22 @@ test('a login is not the owner, and cannot raise the spending limit', async () =
   assert.equal(await status('/v1/ask', { ...question, max_cost_uftns: 10e6 + 1 }), 400);
   assert.equal(await status('/v1/ask', question, ''), 401);
   assert.equal(await status('/openai/v1/chat/completions', { model: 'small', messages: [] }), 401);
+});
+
+test('a speed lies between what the server and the client have measured', async () => {
+  const slow = await modelServer({ name: 'slow', parameters: 1e9, context: 4096 });
+  slow.script = () => sleep(1000, 'word '.repeat(200));
+  attach(ben, slow);
+  await page.locator('#ask-form option[value=slow]').waitFor({ state: 'attached' });
+  const started = performance.now();
+  await ask('slow', 'Say something');
+  await shows(page, '#ask-said', /^From slow on ben\.$/);
+  const clientSeconds = (performance.now() - started) / 1000;
+  const tokens = slow.log[0].usage.completion_tokens;
+  await eventually(async () => {
+    const speed = parseInt((await rows('#model-list')).find(([name]) => name.startsWith('slow'))[4], 10);
+    assert.ok(speed >= Math.floor(tokens / clientSeconds) && speed <= tokens, `${speed} tokens/s`);
+  });
 });
 
 test('a model with a price is asked only within the limit', async () => {

@@ -35,6 +35,17 @@ impl Gateway {
         Ok(rows)
     }
 
+    /// Returns the servers among which a virtual model chooses. They include one that would refuse the caller only if
+    /// the request names its models, because the caller then needs that error.
+    pub(crate) async fn candidates(&self, selection: &Selection, request: &Request) -> Result<Vec<ModelRow>, Failure> {
+        let mut rows = self.models().list_unless_frozen().await?;
+        if request.is_delegated && selection.names().is_empty() {
+            let owner_only = self.models().attached().closed_to_delegates();
+            rows.retain(|row| !owner_only.contains(&row.agent));
+        }
+        Ok(rows)
+    }
+
     /// Sends a request to the model that it names, or to each model of its fallback list until one answers. If none
     /// does, the error is that of the first.
     pub(crate) async fn route(&self, mut request: Request) -> Result<Reply, OpenAiError> {
@@ -46,7 +57,7 @@ impl Gateway {
         }
         let selection = self.selection(name)?;
         let needs = needs_of(&request)?;
-        let models = selection.fallback_list(&self.models().list_unless_frozen().await?, needs);
+        let models = selection.fallback_list(&self.candidates(&selection, &request).await?, needs);
         if named.is_none() && models.len() != 1 {
             return Err(ambiguous("`model` may be left out", request.endpoint, &models));
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use mesh30k_api::model_list::{ModelAdvice, ModelEntry, ModelList, ScoreSummary};
 use mesh30k_api::models::ModelRow;
 use mesh30k_api::scores::{Score, ScoreRow};
-use mesh30k_ledger::types::AccountId;
+use mesh30k_ledger::types::{AccountId, AgentId};
 use mesh30k_tasks_core::models::{RequestNeeds, is_virtual};
 
 use crate::Gateway;
@@ -29,6 +29,8 @@ struct Facts {
     scores: Arc<[ScoreRow]>,
     /// `None` in a private mesh.
     own_if_public: Option<AccountId>,
+    /// The agents that refuse this node's tokens and logins.
+    owner_only: Vec<AgentId>,
 }
 
 impl Gateway {
@@ -42,7 +44,8 @@ impl Gateway {
                 || words.split_whitespace().all(|word| name.to_lowercase().contains(word))
         });
         let own_if_public = self.models().own_account_if_public();
-        Facts { files, servers, scores: self.scores().rows(), own_if_public }.list()
+        let owner_only = self.models().attached().closed_to_delegates();
+        Facts { files, servers, scores: self.scores().rows(), own_if_public, owner_only }.list()
     }
 }
 
@@ -156,6 +159,12 @@ impl Facts {
             [only] => advice(format!("Use {}.", only.address), &["It is the only chat model that is available."]),
             [first, rivals @ ..] => self.comparison(first, rivals),
         };
+        if let Some(first) = ranked.first()
+            && first.healthy_servers().all(|server| self.owner_only.contains(&server.agent))
+        {
+            let limit = "answers only this node's owner, as in `mesh30k ask`, and refuses tokens and dashboard logins";
+            advice.reasons.push(format!("The model {} {limit}.", first.address));
+        }
         if has_unranked {
             advice.reasons.push(
                 "The models of other accounts have no rank until you measure them, because anyone can claim any name \
@@ -261,7 +270,9 @@ mod tests {
         let stored =
             |score: &Score| ScoreRow { baseline: score.marks.clone(), score: score.clone(), checked: TimeMs(0) };
         let scores = scores.iter().map(stored).collect();
-        let list = Facts { files: Vec::new(), servers: servers.to_vec(), scores, own_if_public }.list();
+        let list =
+            Facts { files: Vec::new(), servers: servers.to_vec(), scores, own_if_public, owner_only: Vec::new() }
+                .list();
         let order: Vec<&str> = list.models.iter().map(|entry| entry.address.as_str()).collect();
         let text = format!("{}: {}", order.join(" "), list.advice.unwrap().headline);
         text.replace(&OWN.to_string(), "own").replace(&OTHER.to_string(), "other")

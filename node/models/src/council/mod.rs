@@ -95,11 +95,8 @@ impl Gateway {
             request.body.remove("stream_options");
         }
         let prompt = Prompt::new(request)?;
-        let seats = Seats::choose(
-            &self.selection(&prompt.request().model()?)?,
-            &self.models().list_unless_frozen().await?,
-            prompt.needs(),
-        )?;
+        let selection = self.selection(&prompt.request().model()?)?;
+        let seats = Seats::choose(&selection, &self.candidates(&selection, prompt.request()).await?, prompt.needs())?;
         let meeting = Meeting {
             gateway: self.clone(),
             council: Council::new(seats.panel.clone(), prompt.mode()),
