@@ -27,6 +27,7 @@ function assertFigure(text, expected, what) {
 
 const sum = (some, field) => some.reduce((total, { bill }) => total + bill[field], 0);
 const saved = (some) => sum(some, 'baseline_ug') - sum(some, 'carbon_ug');
+const energyMj = (some) => sum(some, 'energy_mj') - sum(some, 'extra_energy_mj');
 const parts = (some) => `${some.length} part${some.length === 1 ? '' : 's'}`;
 
 /** Returns a table's rows. Each cell is the list of its lines. */
@@ -76,14 +77,39 @@ test('each country, purpose and grid has the sum of its bills', async () => {
   }
 });
 
+test('the hourly chart has the emissions and the baseline of the bills', async () => {
+  const columns = await page.$$eval('#footprint-day g', (all) => all.map((column) => ({
+    title: column.textContent,
+    baseline: Number(column.querySelector('.baseline').getAttribute('height')),
+    emitted: Number(column.querySelector('.bar-in').getAttribute('height')),
+  })));
+  // The tasks may have run on both sides of a full hour.
+  assert.ok([1, 2].includes(columns.length), JSON.stringify(columns));
+  const total = (valueOf) => columns.reduce((sum, column) => sum + valueOf(column), 0);
+  const emittedUg = total(({ title }) => {
+    const [, digits, unit] = title.match(/: ([\d.]+) (µg|mg|g) emitted/);
+    return Number(digits) * UNITS[unit];
+  });
+  assertFigure(`${emittedUg} µg`, sum(tasks, 'carbon_ug'), 'emitted by hour');
+  const expectedHeight = (total(({ baseline }) => baseline) * sum(tasks, 'carbon_ug')) / sum(tasks, 'baseline_ug');
+  // A bar has a height of at least 1.
+  assert.ok(Math.abs(total(({ emitted }) => emitted) - expectedHeight) <= 1, JSON.stringify(columns));
+});
+
 test('the sources agree with the bills', async () => {
   const sources = await factsOf('#footprint-facts');
-  assertFigure(sources.Energy, sum(tasks, 'energy_mj') - sum(tasks, 'extra_energy_mj'), 'energy');
+  assertFigure(sources.Energy, energyMj(tasks), 'energy');
   assertFigure(sources.Baseline, sum(tasks, 'baseline_ug'), 'baseline');
   assertFigure(sources['Extra runs'], sum(tasks, 'extra_carbon_ug'), 'extra runs');
   assertFigure(sources.Credits, sum(tasks, 'credits_ug'), 'credits');
   const kenya = await net.get(`/v1/accounts/${(await net.get('/v1/stakes/node:3')).account}`);
   assertFigure(sources.Vulnerable, kenya.locked_earnings_uftns, 'earned in Kenya');
+  const inKenya = tasks.filter((task) => task.grid === 'Kenya');
+  for (const [name, mj] of [['Renewable', sum(tasks, 'renewable_mj')], ['Location', energyMj(inKenya)]]) {
+    assert.ok(Math.abs(parseFloat(sources[name]) - (100 * mj) / energyMj(tasks)) <= 1, `${name}: ${sources[name]}`);
+  }
+  const [measured, estimated] = sources['By hosts'].split(', ');
+  assertFigure(tasks[0].bill.energy_method === 'counters' ? measured : estimated, sum(tasks, 'reported_energy_mj'), 'reported energy');
   assert.equal(sources.Intensity, '0 % live, 100 % annual average, 0 % fallback');
 });
 
@@ -122,6 +148,15 @@ test('the signer comes first, and each account has its funds on the ledger', asy
   assertFigure(own['Emitted by your tasks'], sum(requested, 'carbon_ug'), 'own emissions');
   assertFigure(own['Saved by your tasks'], saved(requested), 'own savings');
   assert.equal(own['Your tasks'], parts(requested));
+});
+
+test('the last block and the leader are those of another node', async () => {
+  await eventually(async () => {
+    const [shown, status] = await Promise.all([factsOf('#block-facts'), fetch(`http://${net.nodes[1].api}/v1/status`).then((answer) => answer.json())]);
+    assert.equal(parseInt(shown['Last final block'], 10), status.final_height);
+    assert.equal(shown.Leader, `node ${status.leader}`);
+    assert.equal(parseInt(shown.Mempool, 10), status.mempool);
+  });
 });
 
 test('the page passes axe and fits a phone', async () => {
