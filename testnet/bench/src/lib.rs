@@ -19,11 +19,12 @@
 //!
 //! A benchmark starts the baseline server itself, on the same host, and skips the comparison if that server is not
 //! installed. Each benchmark returns a report that can be printed as tables or serialised as JSON. [`tools`] provides
-//! the shared timing and statistics helpers.
+//! the shared timing and statistics helpers, and [`chart`] draws the documented comparisons.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod arrival;
 mod baseline_server;
+pub mod chart;
 pub mod council;
 pub mod drafts;
 mod folder;

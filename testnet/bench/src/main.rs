@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::{Args, Parser, Subcommand};
 use mesh30k_bench::arrival::command::{self as arrival, ArrivalOptions};
+use mesh30k_bench::chart::ChartArgs;
 use mesh30k_bench::council::CouncilArgs;
 use mesh30k_bench::drafts::DraftsArgs;
 use mesh30k_bench::freeze::{FreezeArgs, FreezeCase};
@@ -91,6 +92,9 @@ enum Bench {
     /// Benchmark native jobs against GNU parallel, and against HyperQueue and Dask, which the first run installs with pip.
     #[command(after_help = "Example: mesh30k-bench native empty=1000 numpy")]
     Native(NativeArgs),
+    /// Draw the chart of comparisons from its table in the documentation.
+    #[command(after_help = "Example: mesh30k-bench chart")]
+    Chart(ChartArgs),
     #[command(flatten)]
     Tasks(TaskBench),
 }
@@ -230,6 +234,7 @@ impl Bench {
             Self::Council(args) => args.run(json),
             Self::Repair(args) => args.run(json),
             Self::Native(args) => args.run(json),
+            Self::Chart(args) => args.run(),
             Self::Tasks(bench) => {
                 let report = bench.run(json)?;
                 print(json, &report, &report.lines())
