@@ -1,8 +1,7 @@
 #!/usr/bin/env python3
 """Takes the documentation's screenshots of `status`, `status --watch` and `doctor` by running them in tmux against a local mesh.
 
-    .tools/terminal-pictures.py target/debug/mesh30k            # starts a small mesh, freezes it, breaks it
-    .tools/terminal-pictures.py target/debug/mesh30k large      # uses the running mesh; writes top-large.svg and status-large.svg
+    .tools/terminal-pictures.py target/debug/mesh30k    # starts a small mesh, freezes it, breaks it
 
 Each screenshot follows the browser's light or dark theme.
 """
@@ -131,8 +130,6 @@ def scenes(home, mesh):
 
 
 def main():
-    if len(sys.argv) > 2:
-        return scene(sys.argv[2])
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as home, open(f"{home}/log", "w") as log:
         os.environ["XDG_DATA_HOME"] = home
         mesh = subprocess.Popen([PROGRAM, "testnet", "up"], stdout=log)
