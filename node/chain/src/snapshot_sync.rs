@@ -13,7 +13,7 @@ use mesh30k_chain_core::{
 use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::finality::snapshot::{Assembler, Manifest, Pair, SnapshotError};
 use mesh30k_ledger::authority::Authority;
-use mesh30k_ledger::checkpoint::CheckpointError;
+use mesh30k_ledger::checkpoint::{Checkpoint, CheckpointError};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
@@ -455,8 +455,27 @@ async fn offer_of(
         if epoch < checkpoint.epoch {
             return Err(SnapshotSyncError::BeforeCheckpoint);
         }
+        if own < checkpoint.height && checkpoint.height < manifest.manifest().height() {
+            check_skipped_checkpoint(control, peer, checkpoint).await?;
+        }
     }
     Ok(Some(Offer { manifest, validator_set_changes }))
+}
+
+/// Fails if `peer` has another block at the checkpoint's height. A later snapshot does not show that, because a fork
+/// may have the same validators. If the peer lacks that block, this node must rely on the checkpoint's validators.
+async fn check_skipped_checkpoint(
+    control: &Control,
+    peer: PeerId,
+    checkpoint: Checkpoint,
+) -> Result<(), SnapshotSyncError> {
+    let request = SyncRequest::Blocks { from: checkpoint.height, to: checkpoint.height };
+    if let SyncAnswer::Blocks(blocks) = ask(control, peer, &request).await? {
+        for (block, _) in blocks {
+            checkpoint.check_header(&block.header)?;
+        }
+    }
+    Ok(())
 }
 
 /// Downloads the manifest of `peer`. Only its size is checked.

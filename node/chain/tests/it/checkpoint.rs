@@ -40,3 +40,12 @@ async fn chain_contradicting_checkpoint_is_never_synced() {
     assert_eq!(doubter.reader().tip().height, Height(2));
     assert!(doubter.trust().checkpoint_warning().unwrap().contains("block 3"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn later_snapshot_of_a_fork_with_the_same_validators_is_refused() {
+    let mut mesh = ahead(0).await;
+    let validators = mesh.genesis.validators.hash();
+    let forked = Checkpoint { height: Height(3), block: Hash::of(b"block"), epoch: Epoch(0), validators };
+    let doubter = newcomer(&mut mesh, forked, Height(2)).await;
+    assert_eq!(doubter.reader().tip().height, Height(2));
+}
