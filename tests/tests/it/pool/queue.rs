@@ -8,7 +8,7 @@ use mesh30k_tests::cli::unwrapped;
 use mesh30k_tests::wait::wait_until;
 
 use crate::chaos::full_disk::{RESUME_MIB, SmallDisk};
-use crate::native::{Lab, MESH_FAILED, exits, numbers, ok, start};
+use crate::native::{Lab, MESH_FAILED, exits, ok, start};
 use crate::private::Member;
 
 const WAIT_MAX: Duration = Duration::from_secs(120);
@@ -34,8 +34,8 @@ fn keeps_order(count: u32) {
     }
     let ana = lab.ana();
     let run = "mesh30k run gate";
-    let ids = ok(ana, &format!("for n in {}; do echo $n | {run} --detach; done", numbers(count)));
-    let last = ids.split(' ').next_back().unwrap();
+    let ids: Vec<_> = (1..=count).map(|number| ok(ana, &format!("echo {number} | {run} --detach"))).collect();
+    let last = ids.last().unwrap();
     wait_for_count(ana, "running", 2);
     wait_for_count(ana, "queued", count - 2);
 
