@@ -108,6 +108,8 @@ pub struct Dispatcher<'a> {
     started: TimeMs,
     /// When a candidate last worked on a part or was merely busy.
     progressed: TimeMs,
+    /// Since when hosts have only answered that they are busy. That counts as progress, but the user must learn of it.
+    busy_since: Option<TimeMs>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -170,6 +172,7 @@ impl<'a> Dispatcher<'a> {
             moving: BTreeMap::new(),
             started: now,
             progressed: now,
+            busy_since: None,
         }
     }
 

@@ -39,6 +39,7 @@ impl Dispatcher<'_> {
         now: TimeMs,
     ) -> Verdict {
         self.progressed = now;
+        self.busy_since = None;
         self.stalls.on_result(on);
         self.moving.remove(&part);
         let may_be_fault_of_host = exit.is_some_and(|exit| self.may_be_fault_of_host(exit));
@@ -90,6 +91,7 @@ impl Dispatcher<'_> {
         }
         if code == FailureCode::Busy {
             self.progressed = now;
+            self.busy_since.get_or_insert(now);
         }
         penalty
     }

@@ -49,6 +49,7 @@ impl Dispatcher<'_> {
         let (Some(coverage), Some(part)) = (&self.coverage, record.waiting().first()) else { return Progress::Working };
         if !self.paying.is_empty() || self.attempts.values().any(|attempt| now.since_ms(attempt.started) > QUIET_MS) {
             self.progressed = now;
+            self.busy_since = None;
             return self.progress_of_attempts();
         }
         if self.submission.spec.options.is_group() {
@@ -78,7 +79,7 @@ impl Dispatcher<'_> {
         let gives_up = is_hopeless && !awaits_host || !is_patient && waited_ms > PATIENCE_MS;
         if gives_up && self.attempts.is_empty() {
             Progress::Stuck(reason())
-        } else if waited_ms > QUIET_MS {
+        } else if now.since_ms(self.busy_since.unwrap_or(self.progressed)) > QUIET_MS {
             Progress::Waiting(reason())
         } else {
             Progress::Working

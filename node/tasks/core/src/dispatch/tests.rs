@@ -372,3 +372,22 @@ fn stopped_part_moves_or_waits_and_never_fails() {
         assert_eq!(pool.dispatcher.progress(&pool.record, TimeMs(pool.now_ms)), Progress::Waiting(stopped.clone()));
     }
 }
+
+#[test]
+fn reason_stays_while_a_busy_host_keeps_refusing() {
+    let task = task(1);
+    let mut pool = Pool::new(&task, &[1]);
+    let busy = Failure::busy("all slots are in use");
+    let on = pool.hosts[0].id;
+    while pool.now_ms < 60_000 {
+        pool.now_ms += STEP_MS;
+        let now = TimeMs(pool.now_ms);
+        if pool.action().is_some() {
+            pool.remove(0, 0);
+            let penalty = pool.dispatcher.penalty(on, busy.code, now);
+            pool.dispatcher.on_failure((0, on), (penalty, busy.clone()), 0, now).unwrap();
+        }
+        let progress = pool.dispatcher.progress(&pool.record, now);
+        assert!(pool.now_ms < 2_000 || progress == Progress::Waiting(busy.clone()), "{progress:?} at {now:?}");
+    }
+}
