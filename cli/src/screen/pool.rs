@@ -55,15 +55,20 @@ pub(super) fn trouble(answer: Option<&PoolAnswer>) -> Option<String> {
 
 /// Describes the cores and the jobs, for example `3 of 8 cores reserved, 4 free; 2 jobs running, 10 queued`.
 pub(crate) fn load(pool: &PoolUsage) -> String {
-    let JobCounts { running, paused, queued } = pool.load.jobs;
     let cores = count(pool.total.cpus as usize, "core");
+    format!("{} of {cores} reserved, {} free; {}", pool.load.reserved.cpus, pool.free.cpus, jobs(pool.load.jobs))
+}
+
+/// Describes each person's jobs, for a summary without the tables.
+pub(super) fn people_sentences(pool: &PoolUsage) -> impl Iterator<Item = String> {
+    pool.people.iter().take(ROWS_MAX).map(|row| format!("for {}: {}", row.name, jobs(row.load.jobs)))
+}
+
+fn jobs(JobCounts { running, paused, queued }: JobCounts) -> String {
     let running = count(running as usize, "job");
     let paused = if paused > 0 { format!(", {} paused", grouped(paused.into())) } else { String::new() };
     let queued = grouped(queued.into());
-    format!(
-        "{} of {cores} reserved, {} free; {running} running{paused}, {queued} queued",
-        pool.load.reserved.cpus, pool.free.cpus
-    )
+    format!("{running} running{paused}, {queued} queued")
 }
 
 /// Renders what jobs have reserved on some of the pool's machines, and what those machines really use.

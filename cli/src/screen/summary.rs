@@ -217,7 +217,8 @@ impl Summary<'_> {
         if !status.kind.is_membership_closed()
             && let Some(Ok(own)) = self.pool
         {
-            sentences.push(format!("this node alone: {}", pool::load(own)));
+            sentences.push(format!("on this node: {}", pool::load(own)));
+            sentences.extend(pool::people_sentences(own));
             sentences.push("for everyone's work, run `mesh30k market carbon report --by account`".to_owned());
         }
         let hubs: Vec<String> = status.hubs.iter().map(|hub| self.node_name(*hub)).collect();
@@ -247,7 +248,7 @@ impl Summary<'_> {
         let (balance, grant) =
             self.state.account.as_ref().map(|row| (row.balance_uftns, row.grant_uftns)).unwrap_or_default();
         let locked = self.state.account.as_ref().map_or(Uftns::ZERO, |row| row.locked_earnings_uftns);
-        let more = [(grant, "granted for fees"), (locked, "locked")];
+        let more = [(grant, "granted for fees"), (locked, "of locked earnings")];
         let more: String = more
             .iter()
             .filter(|(amount, _)| !amount.is_zero())

@@ -65,7 +65,7 @@ poll(['overview'], () => 3000, async () => {
   at('pool').toggleAttribute('data-gpus', total.gpus > 0);
   const paused = jobs.paused ? `, ${count(jobs.paused)} paused` : '';
   say(at('pool-sum'), `${count(reserved.cpus)} of ${plural(total.cpus, 'core')} reserved, ${count(free.cpus)} free; ${plural(jobs.running, 'job')} running${paused}, ${count(jobs.queued)} queued`);
-  say(at('pool-title'), isMembershipClosed() ? 'Pool' : 'This node’s jobs');
+  say(at('pool-title'), isMembershipClosed() ? 'Pool' : 'Jobs on this node');
   at('pool-scope').hidden = isMembershipClosed();
   showMachines(pool.machines, ['No machines.']);
   showPeople(pool.people, ['No jobs.']);

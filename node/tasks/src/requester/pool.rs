@@ -250,12 +250,14 @@ impl PoolView {
     }
 }
 
-/// Lists the jobs on this machine, and the parts of its tasks that no host has yet.
+/// Lists the jobs on this machine. In a private mesh, it adds the parts of its tasks that no host has yet. On a public
+/// network, those would vanish from the count when they start, because other hosts report nothing.
 fn count_jobs(tasks: &Tasks) -> Vec<(Person, JobLoad)> {
     // The executor is read first, so that a part that starts in between is not counted twice.
     let hosted = tasks.context().executor.jobs();
     let mut backlog: BTreeMap<Person, JobLoad> = BTreeMap::new();
-    for task in tasks.list() {
+    let own_tasks = if tasks.context().services.kind().is_membership_closed() { tasks.list() } else { Vec::new() };
+    for task in own_tasks {
         let stored = &task.0.task;
         let load = backlog.entry(stored.submission().person()).or_default();
         *load = load.saturating_add(JobLoad::queued(stored.record().unplaced_parts()));
