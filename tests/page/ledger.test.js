@@ -166,6 +166,13 @@ test('the page passes axe and fits a phone', async () => {
   await eventually(async () => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360));
 });
 
+test('the task list has the same costs', async () => {
+  await page.getByRole('navigation').getByRole('link', { name: 'Tasks' }).click();
+  await eventually(async () => assert.equal((await rowsOf('#task-list')).length, tasks.length));
+  const oldestFirst = (await rowsOf('#task-list')).reverse();
+  for (const [index, { bill }] of tasks.entries()) assertFigure(oldestFirst[index][5][0], bill.cost_uftns, `task ${index}`);
+});
+
 test('the Governance page says which of the keys have voted, and until when', async () => {
   await net.run('gov', 'propose', 'text', 'Meet monthly', '--description', 'Online', '--key', 'carol');
   await net.run('gov', 'vote', '1', 'yes', '--key', 'bob');

@@ -67,6 +67,7 @@ function showSources(total) {
     ['Energy', `${energy(total.energy_mj)}, estimated ${TOTAL_METHOD}`],
     ['Baseline', `${mass(total.baseline_ug).join(' ')}: the same energy at the annual average intensity of the requester’s country, or else of all countries. Saved is the baseline minus the emissions, and can be negative.`],
     ['Extra runs', total.extra_carbon_ug ? `${mass(total.extra_carbon_ug).join(' ')} of the emissions, to verify, retry or hedge parts` : null],
+    ['Parts', 'calls to another node’s model are recorded in batches, and each batch counts as one part'],
     ['Omitted', 'runs that ended after their task’s last result; each task’s page counts them'],
     ['Intensity', `${share(total.live_mj)} live, ${share(annualMj)} annual average, ${share(total.fallback_mj)} fallback`],
     ['Renewable', `${share(total.renewable_mj)} of the energy is attested as on-site or contracted`],
@@ -102,6 +103,6 @@ function chart({ hours, since, time }) {
     shape('svg', { viewBox: `0 0 ${10 * width - 2} ${CHART_HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': 'Emissions and baseline by hour' },
       ...Array.from({ length: width }, (_, back) => bar(back, 0, 'track', 8)), ...hours.filter(({ total }) => total.energy_mj).map(column)),
     element('p', { class: 'hint axis' }, element('span', {}, date((now - width + 1) * HOUR_MS)), element('span', {}, 'now')),
-    element('p', { class: 'hint' }, 'Emissions by hour (coloured), and the baseline (grey): the same work in the requester’s country.'),
+    element('p', { class: 'hint' }, 'Emissions by hour (coloured), and the baseline (grey): the same work in the requester’s country, or else at the mean of all countries.'),
   ];
 }

@@ -6,7 +6,7 @@ import { emitted, isUnmetered, showFootprint } from './footprint.js';
 import { poll } from './poll.js';
 import { onRoute, route, setQuery } from './router.js';
 import { table } from './table.js';
-import { amount, at, count, date, emissions, facts, mass, plural, say, span, tokens } from './text.js';
+import { amount, at, count, country, date, emissions, facts, mass, plural, say, span, tokens } from './text.js';
 
 const PERIODS = { '24h': 'in the last 24 hours', '7d': 'in the last 7 days', all: 'since the genesis' };
 
@@ -84,8 +84,10 @@ function showOwn(row) {
  * Says what the figures leave out.
  * @param {Api['CarbonSummary']} summary
  */
-function caveats({ missing_blocks: missing, is_truncated: isTruncated }) {
+function caveats({ missing_blocks: missing, is_truncated: isTruncated, countries }) {
   return [
+    isWorkPaid() && countries.some(({ name }) => country(name) === 'unknown')
+      && 'A requester’s country is unknown until reviewers attest it. Until then, “saved” compares its work with the mean of all countries.',
     missing > 0 && `This node lacks ${plural(missing, 'block')} since the genesis. The figures leave out their work.`,
     isTruncated && 'There are too many countries, grids or accounts to count each one. Their rows leave out some work, but the totals include it.',
   ].filter(Boolean).join(' ');

@@ -143,7 +143,7 @@ function show(task) {
     ['Reserved per part', task.resources && reserved(task.resources)],
     ...used(),
     ['From the cache', bill.cached_parts ? plural(bill.cached_parts, 'part') : null],
-    ['Cost', state === 'damaged' ? 'unknown' : isOpen(state) && !bill.cost_uftns && !isMembershipClosed() ? 'nothing so far' : price(bill.cost_uftns)],
+    ['Cost', state === 'damaged' ? 'unknown' : isOpen(state) && !bill.cost_uftns ? 'nothing so far' : price(bill.cost_uftns)],
     ['Transaction fees', bill.fees_uftns ? tokens(bill.fees_uftns) : null],
     ['Locked in escrow', bill.locked_uftns ? tokens(bill.locked_uftns) : null],
     ['Royalties', bill.royalty_uftns ? tokens(bill.royalty_uftns) : null],

@@ -41,12 +41,11 @@ function progressCell(task) {
 /** @param {Api['TaskStatus']} task */
 function cells(task) {
   const { id, bill, parts_done: done, created, state } = task;
-  const spent = bill.cost_uftns + bill.fees_uftns;
   const title = { text: titleOf(task), href: `#/tasks/${id}`, note: short(id), tags: [task.model_call ? 'model call' : '', task.token ?? ''] };
   if (state === 'damaged') return [title, stateOf(task), '–', ago(created), '–', '–', '–'];
   return [
     title, stateOf(task), progressCell(task), ago(created), duration(task),
-    isOpen(state) && !spent && isWorkPaid() ? '–' : price(spent), emissions({ ...bill, parts: task.model_call ? 1 : done - bill.cached_parts }),
+    isOpen(state) && !bill.cost_uftns && isWorkPaid() ? '–' : price(bill.cost_uftns), emissions({ ...bill, parts: task.model_call ? 1 : done - bill.cached_parts }),
   ];
 }
 
@@ -67,6 +66,8 @@ function render() {
   const { tasks, older, queued, running } = page;
   const [text, state] = [at('task-search').value.trim().toLowerCase(), at('task-state').value];
   const found = tasks.filter((task) => task.id.startsWith(text) || [task.name, task.label, task.token].some((word) => word?.toLowerCase().includes(text)));
+  // A burst of short tasks must not push a running one off the first page.
+  found.sort((one, other) => Number(other.state === 'running') - Number(one.state === 'running'));
   const total = tasks.length + older;
   const sum = state ? plural(total, `${state} task`) : `${plural(total, 'task')} submitted through this node, ${count(running)} running, ${count(queued)} queued`;
   say(at('tasks-sum'), older ? `${sum}; the list and the search cover the newest ${count(tasks.length)}` : sum);

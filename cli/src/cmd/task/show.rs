@@ -378,6 +378,9 @@ fn cost(task: &TaskStatus) -> String {
     if task.state == TaskState::Damaged {
         return "unknown".to_owned();
     }
+    if !task.state.has_ended() && is_free(bill) {
+        return "nothing so far".to_owned();
+    }
     let Some(call) = task.model_call else {
         let fuel = if bill.fuel == 0 { String::new() } else { format!(", {} fuel", grouped(bill.fuel)) };
         return format!("{}{fuel}", report::cost(bill));

@@ -286,6 +286,10 @@ fn details(report: &CarbonReport, is_free: bool) -> Vec<(&'static str, String)> 
                 "baseline",
                 format!("{} CO2e: {BASELINE}; saved is the baseline minus the emissions", carbon(sum.baseline_ug)),
             ),
+            (
+                "parts",
+                "calls to another node's model are recorded in batches, and each batch counts as one part".to_owned(),
+            ),
             ("omitted", "runs that ended after their task's last result; `mesh30k task show` counts them".to_owned()),
             ("intensity", format!("{live} live, {annual} annual average, {fallback} fallback")),
             ("renewable", format!("{} of the energy is attested as on-site or contracted", share(sum.renewable_mj))),
