@@ -161,6 +161,8 @@ test('a first failure is shown while it waits for a busy host, and a cancellatio
   await page.goto(`${ana.api}/#/tasks/${id}`);
   const cause = `${part} \\(input ${part}\\) needs an attempt on another host, because the one on (ana|ben) exited with code 9`;
   await shows(page, '#task-failure', new RegExp(`^Part ${cause}\\.`));
+  await shows(page, '#task-counts', /queued \(1 failed once\)$/);
+  assert.match(await ana.run('task', 'list'), /1 failed once, \d running/);
   await page.getByRole('link', { name: 'Show its output' }).click();
   await shows(page, '#tail-stderr pre', /^no such file\n$/);
   assert.match(await ana.run('task', 'show', id), new RegExp(`^part ${cause}\n {2}\\| no such file$`, 'm'));

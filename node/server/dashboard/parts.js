@@ -132,7 +132,7 @@ function machineRow(node, spans, { fromMs, lengthMs, slackMs }) {
   /** @type {Api['TaskProgress']['parts']} */
   const parts = {};
   for (const span of spans) parts[span.status] = (parts[span.status] ?? 0) + span.parts;
-  const summary = counts({ parts, remaining_ms: null });
+  const summary = counts({ parts, failed_once: 0, remaining_ms: null });
   return element('li', {}, element('p', {}, element('b', {}, nodeName(node)), element('small', {}, summary)),
     shape('svg', { height: lanes * lanePx, 'aria-hidden': 'true' }, ...bars));
 }

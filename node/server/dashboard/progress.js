@@ -11,7 +11,10 @@ export const SEVERITIES = {
 export const tally = ({ parts }) => Object.keys(SEVERITIES).filter((status) => parts[status]).map((status) => ({ status, parts: parts[status] }));
 
 /** Returns a text such as `7 done, 1 failed, 32 queued`. @param {Api['TaskProgress']} progress */
-export const counts = (progress) => tally(progress).map(({ status, parts }) => `${count(parts)} ${status}`).join(', ');
+export function counts(progress) {
+  const text = tally(progress).map(({ status, parts }) => `${count(parts)} ${status}`).join(', ');
+  return progress.failed_once ? `${text} (${count(progress.failed_once)} failed once)` : text;
+}
 
 /** Rounds an estimate up to seconds, or from one minute on to minutes. */
 export function timeLeft(remainingMs) {

@@ -23,7 +23,7 @@ pub(super) fn names() -> MemberNames {
 
 /// Returns a native task with these parts.
 pub(super) fn task(id: u8, state: TaskState, parts: &[(PartStatus, u32)]) -> TaskStatus {
-    let progress = TaskProgress { parts: parts.iter().copied().collect(), remaining_ms: None };
+    let progress = TaskProgress { parts: parts.iter().copied().collect(), ..TaskProgress::default() };
     TaskStatus {
         label: "python3".to_owned(),
         resources: Some(ResourceRequest { cpus: 2, memory_bytes: Some(4 << 30), ..ResourceRequest::default() }),

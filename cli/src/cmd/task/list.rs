@@ -13,6 +13,7 @@ use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::{count, grouped};
 use mesh30k_types::agent_name::AgentName;
 
+use super::progress::failed_once;
 use super::report::{program, state};
 use super::request::one_of;
 use super::via;
@@ -188,7 +189,7 @@ fn progress(task: &TaskStatus) -> Option<String> {
         (None, _) => None,
     };
     let estimate = task.progress.remaining_ms.map(time_left);
-    let items = [counted(PartStatus::Failed), counted(PartStatus::Running), estimate, reason];
+    let items = [counted(PartStatus::Failed), failed_once(task), counted(PartStatus::Running), estimate, reason];
     items.into_iter().flatten().reduce(|all, next| format!("{all}, {next}"))
 }
 

@@ -20,7 +20,17 @@ pub(super) struct Progress {
 /// Counts a task's parts by status: `7 done, 1 failed, 4 running, 28 queued`.
 pub(super) fn counts(task: &TaskStatus) -> String {
     let counts = task.progress.parts.iter().map(|(status, parts)| format!("{} {status}", grouped((*parts).into())));
-    counts.collect::<Vec<_>>().join(", ")
+    let counts = counts.collect::<Vec<_>>().join(", ");
+    match failed_once(task) {
+        Some(failed_once) => format!("{counts} ({failed_once})"),
+        None => counts,
+    }
+}
+
+/// Counts the parts that need a second attempt, if there are any.
+pub(super) fn failed_once(task: &TaskStatus) -> Option<String> {
+    let parts = task.progress.failed_once;
+    (parts > 0).then(|| format!("{} failed once", grouped(parts.into())))
 }
 
 /// Draws the share of a task's parts that have finished.

@@ -31,7 +31,7 @@ pub struct PartsOverview {
     /// When the parts ran, for a chart. Parts share a span if they have the same host and status, and their starts and
     /// their ends differ by less than `resolution_ms`.
     pub spans: Vec<PartSpan>,
-    /// It is 1 for up to 1,000 parts, and grows as needed to keep the spans to that number.
+    /// It is 1 for up to 1,000 parts, which then share no span. It grows as needed to keep the spans to that number.
     pub resolution_ms: u64,
 }
 
@@ -102,8 +102,11 @@ impl PartsOverview {
 
     fn add_span(&mut self, span: PartSpan) {
         let resolution_ms = self.resolution_ms.max(1);
-        let key =
-            |span: &PartSpan| (span.host, span.status, span.start_ms / resolution_ms, span.end_ms / resolution_ms);
+        let key = |span: &PartSpan| {
+            // Parts of one batch often start in the same millisecond. They keep their own spans while there is room.
+            let part = (resolution_ms == 1).then_some(span.first_part);
+            (span.host, span.status, span.start_ms / resolution_ms, span.end_ms / resolution_ms, part)
+        };
         match self.spans.binary_search_by_key(&key(&span), key) {
             Ok(place) => {
                 let shared = &mut self.spans[place];
@@ -161,6 +164,16 @@ mod tests {
         let failed: Vec<_> = overview.spans.iter().filter(|span| span.status == PartStatus::Failed).collect();
         assert_eq!((failed.len(), failed[0].first_part, failed[0].start_ms), (1, 77_777, 77_777 * 7));
         assert_eq!(overview.notable[0].part, 77_777);
+    }
+
+    #[test]
+    fn simultaneous_parts_of_a_small_task_have_their_own_spans() {
+        let mut overview = PartsOverview::new(TimeMs(0), std::iter::empty());
+        let time = Some(PartTime { started: TimeMs(5), ran_ms: 9 });
+        for part in 0..3 {
+            overview.add(PartRow { status: PartStatus::Running, host: Some(NodeId(1)), time, ..PartRow::queued(part) });
+        }
+        assert_eq!(overview.spans.len(), 3);
     }
 
     #[test]

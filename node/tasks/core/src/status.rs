@@ -109,6 +109,9 @@ pub enum TaskState {
 pub struct TaskProgress {
     /// The number of parts with each status. They add up to the task's parts, and none is zero.
     pub parts: BTreeMap<PartStatus, u32>,
+    /// How many of the parts without a result have failed on one host, and need an attempt on another.
+    #[serde(default)]
+    pub failed_once: u32,
     /// The estimated time until the task ends, in milliseconds, if it keeps its pace. `None` until a part has
     /// succeeded, while the task is held up, and while its last parts take longer than all before.
     pub remaining_ms: Option<u64>,

@@ -137,6 +137,8 @@ impl Task {
             (None, None) if status.is_waiting() => record.doubted_result(part).and_then(cause_of_retry),
             (None, None) => None,
         };
+        // A part that waits for a second attempt will not return to its last host.
+        let last_host = self.0.task.host_of(record, part).filter(|_| record.doubted_result(part).is_none());
         Some(PartRow {
             part,
             name,
@@ -145,7 +147,7 @@ impl Task {
             time: record.part_time(part, live, now()),
             result: state.result().cloned(),
             failure: state.failure().cloned(),
-            host: record.live_host(part, live).or_else(|| self.0.task.host_of(record, part)),
+            host: record.live_host(part, live).or(last_host),
             start: record.start_of(part),
             archive: None,
         })

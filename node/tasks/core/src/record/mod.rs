@@ -80,6 +80,8 @@ pub struct TaskRecord {
     detached: BTreeSet<(u32, CandidateId)>,
     /// The parts with a non-zero exit code or a failure.
     failed: BTreeSet<u32>,
+    /// The failures for which waiting parts run again.
+    doubted: BTreeMap<u32, PartResult>,
     end_order: Vec<u32>,
     /// The names of the hosts that have delivered results, by the fingerprint of their program.
     versions: BTreeMap<Hash, BTreeSet<String>>,
@@ -130,6 +132,7 @@ impl TaskRecord {
             warnings: Vec::new(),
             detached: BTreeSet::new(),
             failed: BTreeSet::new(),
+            doubted: BTreeMap::new(),
             end_order: Vec::new(),
             versions: BTreeMap::new(),
             state: TaskState::Running,

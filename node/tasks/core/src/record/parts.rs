@@ -73,8 +73,6 @@ pub(super) struct PartHistory {
     next_attempt: u32,
     /// The run that has given the result, or else the one that was placed last.
     latest: Option<Box<PlacedRun>>,
-    /// The failure for which the waiting part runs again.
-    doubted: Option<Box<PartResult>>,
     /// When this node got the output of the part's result.
     pub(super) delivered: Option<TimeMs>,
     /// Number of placements since the task was submitted or retried.
@@ -186,7 +184,7 @@ impl TaskRecord {
     /// Returns the failed result of a part that waits for another run, because its host may have been at fault.
     #[must_use]
     pub fn doubted_result(&self, part: u32) -> Option<&PartResult> {
-        self.histories.get(part as usize)?.doubted.as_deref()
+        self.doubted.get(&part)
     }
 
     /// Returns the runs that may be in progress for a part, in the order in which they were placed.
@@ -323,11 +321,9 @@ impl TaskRecord {
 
     pub(super) fn on_doubted(&mut self, at: TimeMs, part: u32, result: PartResult) {
         let Some(run) = result.run.filter(|_| self.waiting.contains(&part)) else { return };
-        let detail = format!("the attempt on node {} {}; the cause may be that host", run.host, result.exit);
+        let detail = format!("another host must confirm the failure on node {}", run.host);
         self.note(at, Some(part), Stage::Retried, detail);
-        if let Some(history) = self.histories.get_mut(part as usize) {
-            history.doubted = Some(Box::new(result));
-        }
+        self.doubted.insert(part, result);
     }
 
     pub(super) fn on_part_failed(&mut self, at: TimeMs, part: u32, failure: Failure) {
@@ -425,7 +421,7 @@ impl TaskRecord {
         {
             group.delivered.insert(part);
         }
-        history.doubted = None;
+        self.doubted.remove(&part);
         *old = state;
     }
 }

@@ -180,7 +180,7 @@ impl TaskRecord {
             || parts.contains_key(&PartStatus::Unreachable);
         let queued = parts.get(&PartStatus::Queued).copied().unwrap_or(0);
         let remaining_ms = if is_held_up { None } else { self.pace.remaining_ms(now, queued.into(), &running_ms) };
-        TaskProgress { parts, remaining_ms }
+        TaskProgress { parts, failed_once: u32::try_from(self.doubted.len()).unwrap_or(u32::MAX), remaining_ms }
     }
 
     /// The driver may still have a run of a part that has ended.

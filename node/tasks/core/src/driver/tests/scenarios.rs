@@ -222,7 +222,7 @@ fn failure_that_waits_for_a_busy_host_is_reported_and_survives_the_end_of_the_ta
     let cancelled = simulate(&setup, &Schedule(vec![(Fault::Cancellation, 30_000, 31_000)]), 0);
     let timed_out = simulate(&Setup { timeout_ms: Some(30_000), ..setup }, &Schedule::default(), 0);
     for ending in [cancelled, timed_out] {
-        let note = "the attempt on node 2 exited with code 1; the cause may be that host";
+        let note = "another host must confirm the failure on node 2";
         assert_eq!(timeline(&ending, Stage::Retried), [note]);
         assert_eq!((ending.record.results().count(), ending.record.parts_failed()), (2, 1));
     }
