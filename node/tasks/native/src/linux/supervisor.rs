@@ -222,14 +222,19 @@ impl State {
 struct Sample {
     /// The CPU time of all processes that init has ever reaped.
     waited_cpu_us: u64,
+    /// True if a process is using a core or waiting for one. That includes init, which has the program's priority, and
+    /// needs a core to start it and to report its end.
+    wants_core: bool,
     processes: Vec<Process>,
 }
 
 impl Sample {
     fn of(init: Pid) -> Self {
         // In the other order, a process that ends meanwhile would count twice.
-        let waited_cpu_us = Process::read(init.as_raw_pid()).map_or(0, |init| init.waited_cpu_us);
-        Self { waited_cpu_us, processes: processes::list(init) }
+        let init_process = Process::read(init.as_raw_pid());
+        let processes = processes::list(init);
+        let wants_core = processes.iter().chain(&init_process).any(|process| process.is_runnable);
+        Self { waited_cpu_us: init_process.map_or(0, |init| init.waited_cpu_us), wants_core, processes }
     }
 }
 
@@ -594,12 +599,12 @@ impl Supervisor<'_> {
         if self.launch.is_foreign { self.state.runnable.saturating_sub(used) } else { Duration::ZERO }
     }
 
-    fn measure_cpu(&mut self, Sample { waited_cpu_us, processes }: &Sample) {
+    fn measure_cpu(&mut self, Sample { waited_cpu_us, wants_core, processes }: &Sample) {
         let state = &mut self.state;
         let reaped_us = waited_cpu_us.saturating_sub(self.init.earlier_cpu_us);
         let living_us: u64 = processes.iter().map(|process| process.cpu_us).sum();
         state.sampled_cpu_us = state.sampled_cpu_us.max(reaped_us + living_us);
-        if processes.iter().any(|process| process.is_runnable) {
+        if *wants_core {
             state.runnable += state.active.saturating_sub(state.sampled_at);
         }
         state.sampled_at = state.active;
