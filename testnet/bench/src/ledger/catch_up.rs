@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_client::ApiClient;
+use mesh30k_config::Layers;
 use mesh30k_ledger::types::{AccountId, Hash, Height, Uftns};
 use mesh30k_testnet::size::Size;
 use serde::Serialize;
@@ -16,6 +17,9 @@ use crate::tools::{now, rss_of};
 /// Number of validators. The network also has one observer node.
 const VALIDATORS: usize = 4;
 const JOINING_NODE: u32 = 5;
+/// The joining node takes a snapshot if it is this many blocks behind. A million accounts need about as many blocks as
+/// the default, so with that, timing would decide whether the benchmark measures a snapshot or the execution of blocks.
+const SNAPSHOT_AFTER_BLOCKS: &str = "4";
 /// Opening balance of each account. The accounts exist only to enlarge the state, and send no transactions.
 const OPENING: Uftns = Uftns(1);
 /// Polling interval while a node catches up.
@@ -49,6 +53,10 @@ pub fn run(dir: &Path, accounts: u64, times: usize, bench_context: &BenchContext
     let mut ours =
         LedgerNetwork::form(&dir.join("catch-up"), Size::new(VALIDATORS + 1, VALIDATORS, agents)?, bench_context)?;
     ours.kill(JOINING_NODE)?;
+    let config = &ours.node(JOINING_NODE)?.config;
+    let layers = Layers::new().file(config)?.flag("bench", "ledger.snapshot_after_blocks", SNAPSHOT_AFTER_BLOCKS)?;
+    fs::write(config, layers.to_text()?).context("cannot configure the joining node")?;
+
     let start = now();
     ours.pay((0..accounts).map(account), OPENING, bench_context)?;
     let first = ours.api_url(1)?;
