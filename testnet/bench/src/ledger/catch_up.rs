@@ -17,8 +17,8 @@ use crate::tools::{now, rss_of};
 /// Number of validators. The network also has one observer node.
 const VALIDATORS: usize = 4;
 const JOINING_NODE: u32 = 5;
-/// The joining node takes a snapshot if it is this many blocks behind. A million accounts need about as many blocks as
-/// the default, so with that, timing would decide whether the benchmark measures a snapshot or the execution of blocks.
+/// The joining node takes a snapshot if it is this many blocks behind. With the default of 256, it would sometimes
+/// execute all blocks instead, because creating a million accounts takes about that many.
 const SNAPSHOT_AFTER_BLOCKS: &str = "4";
 /// Opening balance of each account. The accounts exist only to enlarge the state, and send no transactions.
 const OPENING: Uftns = Uftns(1);
