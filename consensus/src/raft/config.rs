@@ -8,7 +8,8 @@ use crate::raft::GroupError;
 /// Heartbeat intervals and election timeouts of a group, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Interval between the leader's heartbeats.
+    /// Interval between the leader's heartbeats. It must exceed 4/3 of the round-trip time to a majority: a heartbeat
+    /// times out after 3/4 of the interval, and an idle leader without answers loses its lease and refuses proposals.
     pub heartbeat_ms: u64,
     /// A heartbeat is skipped if the follower responded to any request within this interval.
     pub heartbeat_min_ms: u64,
@@ -21,22 +22,17 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// Timing of the global group. An election starts 950 to 1200 ms after the last message from the leader: a 600 ms
-    /// lease plus a timeout of 350 to 600 ms. This is within the target range of 600 to 1200 ms. The minimum timeout
-    /// exceeds the longest round trip between data centres, which is 315 ms.
-    pub const GLOBAL: Self =
-        Self { heartbeat_ms: 100, heartbeat_min_ms: 50, election_min_ms: 350, election_max_ms: 600 };
+    /// Timing of the global group, and of the few sector groups of a private mesh. It allows round trips of 375 ms; the
+    /// longest between data centres is 315 ms. An election starts 2 to 2.4 s after the last message from the leader: a
+    /// 1.2 s lease plus a timeout of 0.8 to 1.2 s.
+    pub const DEFAULT: Self =
+        Self { heartbeat_ms: 500, heartbeat_min_ms: 100, election_min_ms: 800, election_max_ms: 1200 };
 
-    /// Timing of sector groups. A machine may host hundreds of them, so the intervals are long to keep the idle cost
+    /// Timing of public sector groups. A machine may host hundreds of them, so the intervals are long to keep the idle cost
     /// low. A new coordinator is still elected within 5 s. An election starts 3.5 to 4 s after the last message from
     /// the leader: a 2 s lease plus a timeout of 1.5 to 2 s.
     pub const SECTOR: Self =
         Self { heartbeat_ms: 1000, heartbeat_min_ms: 300, election_min_ms: 1550, election_max_ms: 2000 };
-
-    /// Timing of sector groups in a private mesh, which has few sectors and whose machines leave often. An election
-    /// starts 1.3 to 1.6 s after the last message from the leader: an 800 ms lease plus a timeout of 500 to 800 ms.
-    pub const PRIVATE_SECTOR: Self =
-        Self { heartbeat_ms: 250, heartbeat_min_ms: 100, election_min_ms: 500, election_max_ms: 800 };
 }
 
 /// Determines whether a log append is acknowledged before or after fsync. Votes are always synced before they are sent.
@@ -88,7 +84,14 @@ impl GroupConfig {
     #[must_use]
     pub const fn global(epoch: u32, generation: u32, me: MemberId, store_id: StoreId) -> Self {
         let id = GroupId::global(epoch, generation);
-        Self { id, me, store_id, timing: Timing::GLOBAL, durability: Durability::Synced, retention: Retention::DEFAULT }
+        Self {
+            id,
+            me,
+            store_id,
+            timing: Timing::DEFAULT,
+            durability: Durability::Synced,
+            retention: Retention::DEFAULT,
+        }
     }
 
     /// Returns the preset for a sector group.
@@ -144,7 +147,7 @@ mod tests {
 
     #[test]
     fn presets_are_valid_and_tolerate_skipped_heartbeats() {
-        for timing in [Timing::GLOBAL, Timing::SECTOR, Timing::PRIVATE_SECTOR] {
+        for timing in [Timing::DEFAULT, Timing::SECTOR] {
             let mut group = GroupConfig::global(0, 0, 1, StoreId([0; 32]));
             group.timing = timing;
             let config = group.openraft().unwrap();

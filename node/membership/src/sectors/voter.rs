@@ -90,7 +90,7 @@ pub(super) async fn start(
     let mut config = groups.preset(members::group_of(roster, sector));
     let generation = config.id.generation;
     if sectors.post().control().is_membership_closed() {
-        config.timing = Timing::PRIVATE_SECTOR;
+        config.timing = Timing::DEFAULT;
     }
     // Only a generation's original voters bootstrap its group. Later voters are added by its existing members.
     let founds = roster.sectors.get(&sector).is_some_and(|record| record.replaced == 0);

@@ -70,7 +70,7 @@ impl Mesh {
         let invitation = key("invitation", 0);
         let plan = Plan { lying_disks: false, hour_ahead: false, takes_seat: false, intrusion: None, plant: None };
         let world = World::of(seed, plan, genesis, MEMBERS).await;
-        let scene = Scene { world, logs: Default::default(), leader: NodeId(1) };
+        let scene = Scene { world, logs: Default::default(), closing: Default::default(), leader: NodeId(1) };
         let mut mesh = Self { scene, nonces: BTreeMap::new(), epoch: Epoch(0) };
         // One use is left over, for a recovery to revoke.
         let invite = CreateInvitation { key: invitation.public(), expires: EXPIRES, uses: 4, role };

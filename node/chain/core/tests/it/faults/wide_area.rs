@@ -38,6 +38,22 @@ fn leader_is_stable_at_intercontinental_latency() {
     });
 }
 
+/// Without payments, only the answers to heartbeats renew the leader's lease.
+#[test]
+fn idle_leader_keeps_its_lease_at_intercontinental_latency() {
+    each_seed(|seed| async move {
+        let scene = Scene::new(seed).await;
+        part(&scene);
+        scene.closing.close();
+        let leads = scene.leads();
+        SimRuntime::sleep(WATCHED).await;
+
+        scene.goes_on().await;
+        assert_eq!((scene.leads(), scene.recalls()), (leads, 0), "{}", scene.told());
+        scene.check();
+    });
+}
+
 #[test]
 fn failover_works_at_intercontinental_latency() {
     each_seed(|seed| async move {

@@ -27,6 +27,7 @@ const ATTACK_MS: u64 = 4_000;
 pub struct Scene {
     pub world: World,
     pub logs: Arc<Mutex<Logs>>,
+    pub closing: Closing,
     pub leader: NodeId,
 }
 
@@ -46,7 +47,7 @@ impl Scene {
             let client = Client::new(seed ^ n, n, world.common.clone(), Arc::clone(&logs), closing.clone());
             SimRuntime::spawn(client.run());
         }
-        let mut scene = Self { world, logs, leader: NodeId(0) };
+        let mut scene = Self { world, logs, closing, leader: NodeId(0) };
         scene.wait_for(10_000, |scene| scene.top() >= 5).await;
         let leads = |node: &NodeId| scene.world.common.process(*node).is_some_and(|one| one.group.is_ready_leader());
         scene.leader = scene.world.nodes().into_iter().find(leads).unwrap();
