@@ -1,14 +1,18 @@
 //! The route table. Both the router and the OpenAPI description are built from it.
 
+use std::sync::Arc;
+
 use aide::generate::GenContext;
 use aide::openapi::{self, MediaType, Operation};
 use aide::operation::OperationHandler;
 use aide::{OperationInput, OperationOutput};
+use axum::extract::Request;
 use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{self, MethodRouter};
 use axum::{Json, Router};
+use futures::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -37,10 +41,30 @@ pub(super) struct Route {
     pub(super) answers: fn(&mut GenContext, &mut Operation) -> Answers,
 }
 
+/// A type-erased handler. Without it, axum would compile its stack of services again for every route.
+#[derive(Clone)]
+struct BoxedHandler(Arc<dyn Fn(Request, ApiState) -> ResponseFuture + Send + Sync>);
+
+type ResponseFuture = BoxFuture<'static, Response>;
+
+impl BoxedHandler {
+    fn new<T>(handler: impl Handler<T, ApiState>) -> Self {
+        Self(Arc::new(move |request, state| Box::pin(handler.clone().call(request, state))))
+    }
+}
+
+impl Handler<(), ApiState> for BoxedHandler {
+    type Future = ResponseFuture;
+
+    fn call(self, request: Request, state: ApiState) -> ResponseFuture {
+        (self.0)(request, state)
+    }
+}
+
 macro_rules! method {
     ($name:ident, $undescribed:ident) => {
         pub(super) fn $undescribed<H: Handler<T, ApiState>, T: 'static>(mut self, path: &str, handler: H) -> Self {
-            self.router = self.router.route(path, routing::$name(handler));
+            self.router = self.router.route(path, routing::$name(BoxedHandler::new(handler)));
             self.undescribed.push((stringify!($name), path.to_owned()));
             self
         }
@@ -54,7 +78,10 @@ macro_rules! method {
         {
             let takes = I::operation_input;
             let answers = O::inferred_responses;
-            self.with(Route { method: stringify!($name), path, summary, takes, answers }, routing::$name(handler))
+            self.with(
+                Route { method: stringify!($name), path, summary, takes, answers },
+                routing::$name(BoxedHandler::new(handler)),
+            )
         }
     };
 }

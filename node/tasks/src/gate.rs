@@ -85,14 +85,17 @@ pub fn spawn_blocking<T: Send + 'static>(
     async move {
         let ticket = acquire().await;
         let (result, ticket) = supervise::spawn_blocking(name, move || (work(), ticket)).await?;
-        with_request(|request| request.kept = ticket);
+        keep(ticket);
         Ok(result)
     }
 }
 
 /// Takes the request's permit until the handler next waits. Use it to build a large result without a blocking thread.
 pub async fn enter() {
-    let ticket = acquire().await;
+    keep(acquire().await);
+}
+
+fn keep(ticket: Option<Ticket>) {
     with_request(|request| request.kept = ticket);
 }
 

@@ -8,8 +8,12 @@
 //!
 //! When a critical task panics, the process exits in the panic hook, before unwinding. Locks stay held, so no other
 //! thread can sign partially updated state.
+//!
+//! These functions box their work before Tokio sees it. Tokio compiles hundreds of functions for each type of task, and
+//! the node has hundreds of call sites.
 #![expect(clippy::disallowed_methods, reason = "the only place that spawns tasks and threads")]
 
+mod blocking;
 mod child;
 mod restart_delay;
 mod task;
@@ -27,6 +31,7 @@ use tokio::task::JoinHandle;
 use self::task::{Label, Named, OnPanic};
 use crate::{clock, output};
 
+pub use self::blocking::{BlockingTask, spawn_blocking};
 pub use self::child::die_with_parent;
 pub use self::restart_delay::RestartDelay;
 pub use self::task::{Running, inject_panic, names};
@@ -47,23 +52,12 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    tokio::spawn(named(name, future))
+    tokio::spawn(named(name, future.boxed()))
 }
 
 /// Attaches a task name to a future that is not started with [`spawn`].
 pub fn named<F: Future>(name: &'static str, future: F) -> impl Future<Output = F::Output> {
     Named::step(name, future)
-}
-
-/// Like [`spawn`], but runs blocking code on the blocking thread pool.
-pub fn spawn_blocking<T: Send + 'static>(
-    name: &'static str,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> JoinHandle<T> {
-    tokio::task::spawn_blocking(move || {
-        let _entered = Label { name, then: OnPanic::Propagate }.enter();
-        work()
-    })
 }
 
 /// Spawns a critical task. The process exits if it panics.
@@ -72,7 +66,7 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    tokio::spawn(Named::running(Running::new(name, OnPanic::EndProcess), future))
+    tokio::spawn(Named::running(Running::new(name, OnPanic::EndProcess), future.boxed()))
 }
 
 /// Spawns a task that restarts with backoff after a panic. `begin` creates the future for each run. The task ends when
@@ -85,10 +79,10 @@ pub fn spawn_restarted<S: Send + 'static>(
     mut begin: impl for<'a> FnMut(&'a mut S) -> BoxFuture<'a, ()> + Send + 'static,
 ) -> JoinHandle<()> {
     let task = Running::new(name, OnPanic::Restart);
-    tokio::spawn(async move {
+    let restarts = async move {
         let mut backoff = RestartDelay::default();
         loop {
-            let run = Named::running(task.clone(), async { begin(&mut kept).await });
+            let run = Named::running(task.clone(), async { begin(&mut kept).await }.boxed());
             if AssertUnwindSafe(run).catch_unwind().await.is_ok() {
                 return;
             }
@@ -96,7 +90,8 @@ pub fn spawn_restarted<S: Send + 'static>(
             tracing::warn!(task = name, ?pause, "restarting task");
             tokio::time::sleep(pause).await;
         }
-    })
+    };
+    tokio::spawn(restarts.boxed())
 }
 
 /// Spawns a critical thread. The process exits if it panics.
@@ -106,6 +101,13 @@ pub fn spawn_restarted<S: Send + 'static>(
 pub fn critical_thread(
     name: &'static str,
     work: impl FnOnce(&Running) + Send + 'static,
+) -> io::Result<thread::JoinHandle<()>> {
+    start_critical_thread(name, Box::new(work))
+}
+
+fn start_critical_thread(
+    name: &'static str,
+    work: Box<dyn FnOnce(&Running) + Send>,
 ) -> io::Result<thread::JoinHandle<()>> {
     let task = Running::new(name, OnPanic::EndProcess);
     thread::Builder::new().name(name.to_owned()).spawn(move || {
