@@ -3,7 +3,7 @@
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, Uftns};
 use mesh30k_tasks_core::attached::Usage;
 pub use mesh30k_tasks_core::models::{
-    Abilities, Endpoint, Format, Head, ModelInfo, ModelKind, ModelState, agent_name_of,
+    Abilities, COUNCIL, Endpoint, Format, Head, ModelInfo, ModelKind, ModelState, agent_name_of, virtual_model,
 };
 use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;

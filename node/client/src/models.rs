@@ -13,7 +13,8 @@ use super::event_stream::read_events;
 use super::urls::percent_encode;
 use super::{ApiClient, BODY_BYTES_MAX, ClientError, clock};
 
-const PATH: &str = "/openai/v1/chat/completions";
+/// The route of chat completions.
+pub const CHAT_PATH: &str = "/openai/v1/chat/completions";
 
 /// A model's complete answer.
 #[derive(Clone, Debug)]
@@ -30,6 +31,35 @@ pub struct ChatAnswer {
     pub sources: Option<Sources>,
     /// The time from the request to the answer.
     pub wall_ms: u64,
+}
+
+impl ChatAnswer {
+    /// Parses a response of [`CHAT_PATH`] that is not a stream. `url` names the node in errors. `wall_ms` is 0.
+    ///
+    /// # Errors
+    /// Returns the gateway's error as [`ClientError::Refused`], with a failure code.
+    pub fn parse(url: &str, status: u16, body: &[u8]) -> Result<Self, ClientError> {
+        Self::from_payload(url, status, &Payload::parse(body))
+    }
+
+    fn from_payload(url: &str, status: u16, payload: &Payload) -> Result<Self, ClientError> {
+        if status != 200 {
+            return Err(refusal(status, payload.json()));
+        }
+        let mut completion = Completion::default();
+        completion.read(payload);
+        let choice = completion.choices.into_iter().next().ok_or_else(|| unexpected(url, "it has no answer"))?;
+        let notes = &payload.json()["mesh30k"];
+        Ok(Self {
+            is_cut_off: choice.finish_reason.as_deref() == Some("length"),
+            text: choice.text,
+            tool_calls: choice.tool_calls,
+            chosen_model: notes["auto"]["model"].as_str().map(str::to_owned),
+            bill: notes.get("host").map(|_| decode(url, notes)).transpose()?,
+            sources: decode(url, &notes["council"])?,
+            wall_ms: 0,
+        })
+    }
 }
 
 impl ApiClient {
@@ -53,7 +83,7 @@ impl ApiClient {
     ) -> Result<ChatAnswer, ClientError> {
         let started_ms = clock::wall_ms();
         let lost = |reason: String| ClientError::Unreachable { url: self.base.clone(), reason };
-        let sent = self.send_post(PATH, |post| post.config().timeout_global(None).build().send_json(request))?;
+        let sent = self.send_post(CHAT_PATH, |post| post.config().timeout_global(None).build().send_json(request))?;
         let response = sent.map_err(|error| lost(error.to_string()))?;
         let status = response.status().as_u16();
         let mut body = response.into_body();
@@ -63,10 +93,10 @@ impl ApiClient {
             return self.chat_answer(status, &Payload::parse(&bytes), started_ms);
         }
         for event in read_events(body.into_reader()) {
-            let event = event.map_err(|error| self.unexpected(PATH, &error.to_string()))?;
+            let event = event.map_err(|error| self.unexpected(CHAT_PATH, &error.to_string()))?;
             let payload = Payload::of_event(&event);
             match event.name.as_deref() {
-                Some(PROGRESS_EVENT) => on_progress(self.decode(payload.json())?),
+                Some(PROGRESS_EVENT) => on_progress(decode(&self.base, payload.json())?),
                 Some(REPLY_EVENT) => return self.chat_answer(status, &payload, started_ms),
                 _ => return Err(refusal(502, payload.json())),
             }
@@ -75,27 +105,17 @@ impl ApiClient {
     }
 
     fn chat_answer(&self, status: u16, payload: &Payload, started_ms: u64) -> Result<ChatAnswer, ClientError> {
-        if status != 200 {
-            return Err(refusal(status, payload.json()));
-        }
-        let mut completion = Completion::default();
-        completion.read(payload);
-        let choice = completion.choices.into_iter().next().ok_or_else(|| self.unexpected(PATH, "it has no answer"))?;
-        let notes = &payload.json()["mesh30k"];
-        Ok(ChatAnswer {
-            is_cut_off: choice.finish_reason.as_deref() == Some("length"),
-            text: choice.text,
-            tool_calls: choice.tool_calls,
-            chosen_model: notes["auto"]["model"].as_str().map(str::to_owned),
-            bill: notes.get("host").map(|_| self.decode(notes)).transpose()?,
-            sources: self.decode(&notes["council"])?,
-            wall_ms: clock::wall_ms().saturating_sub(started_ms),
-        })
+        let answer = ChatAnswer::from_payload(&self.base, status, payload)?;
+        Ok(ChatAnswer { wall_ms: clock::wall_ms().saturating_sub(started_ms), ..answer })
     }
+}
 
-    fn decode<'a, T: Deserialize<'a>>(&self, json: &'a Value) -> Result<T, ClientError> {
-        T::deserialize(json).map_err(|error| self.unexpected(PATH, &error.to_string()))
-    }
+fn decode<'a, T: Deserialize<'a>>(url: &str, json: &'a Value) -> Result<T, ClientError> {
+    T::deserialize(json).map_err(|error| unexpected(url, &error.to_string()))
+}
+
+fn unexpected(url: &str, reason: &str) -> ClientError {
+    ClientError::Unexpected { url: url.to_owned(), path: CHAT_PATH.to_owned(), reason: reason.to_owned() }
 }
 
 /// Converts an error in OpenAI's format. That of a model server has no failure code, so its status decides.

@@ -4,13 +4,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Request, header};
+use axum::http::{HeaderValue, Request, StatusCode, header};
 use mesh30k_api::json::parse_untrusted;
 use mesh30k_api::permissions::Permission;
 use mesh30k_api::problem::Problem;
+use mesh30k_client::models::{CHAT_PATH, ChatAnswer};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_runtime::supervise::spawn_blocking;
 use serde::de::DeserializeOwned;
@@ -67,6 +68,19 @@ impl ToolApi {
         self.upstream.send(path.to_owned(), Some(body)).await
     }
 
+    /// Sends a chat completion to the gateway, and waits for the answer without a timeout.
+    pub(crate) async fn chat(&self, body: Value) -> Result<ChatAnswer, ToolError> {
+        self.check("POST", CHAT_PATH)?;
+        match self.upstream.clone() {
+            Upstream::InProcess { api, authorization } => {
+                let request = request(CHAT_PATH.to_owned(), Some(body), authorization)?;
+                let (status, bytes) = route(api, request).await?;
+                ChatAnswer::parse("/mcp", status.as_u16(), &bytes).map_err(ToolError::new)
+            }
+            Upstream::Http(machine) => over_http(machine, move |client| client.chat(&body, drop)).await,
+        }
+    }
+
     /// Returns the client's machine, or `None` inside the node.
     pub(crate) fn machine(&self) -> Option<&dyn Machine> {
         match &self.upstream {
@@ -103,21 +117,30 @@ impl Upstream {
         match self.clone() {
             Self::InProcess { api, authorization } => {
                 let request = request(path, body, authorization)?;
-                route(api, request).await
+                let (status, bytes) = route(api, request).await?;
+                decode(status, &bytes)
             }
             Self::Http(machine) => {
-                let sent = spawn_blocking("gateway", move || {
-                    let client = machine.node().map_err(|reason| no_node(&reason))?;
-                    let answer = match body {
-                        Some(body) => client.post(&path, &body),
-                        None => client.get(&path),
-                    };
-                    answer.map_err(explain)
-                });
-                sent.await.map_err(ToolError::new)?
+                let send = move |client: &ApiClient| match body {
+                    Some(body) => client.post(&path, &body),
+                    None => client.get(&path),
+                };
+                over_http(machine, send).await
             }
         }
     }
+}
+
+/// Sends a request to the machine's node, on a blocking thread.
+async fn over_http<T: Send + 'static>(
+    machine: Arc<dyn Machine>,
+    send: impl FnOnce(&ApiClient) -> Result<T, ClientError> + Send + 'static,
+) -> Result<T, ToolError> {
+    let sent = spawn_blocking("gateway", move || {
+        let client = machine.node().map_err(|reason| no_node(&reason))?;
+        send(&client).map_err(explain)
+    });
+    sent.await.map_err(ToolError::new)?
 }
 
 fn no_node(reason: &str) -> ToolError {
@@ -153,15 +176,19 @@ fn request(path: String, body: Option<Value>, authorization: Option<HeaderValue>
     Ok(request)
 }
 
-/// Passes `request` to the router and decodes the response. A router is always ready, so it needs no `poll_ready`.
-async fn route<T: DeserializeOwned>(mut api: Router, request: Request<Body>) -> Result<T, ToolError> {
+/// Passes `request` to the router and reads the response. A router is always ready, so it needs no `poll_ready`.
+async fn route(mut api: Router, request: Request<Body>) -> Result<(StatusCode, Bytes), ToolError> {
     let response = api.call(request).await.map_err(ToolError::new)?;
     let status = response.status();
     let bytes = to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await.map_err(ToolError::new)?;
+    Ok((status, bytes))
+}
+
+fn decode<T: DeserializeOwned>(status: StatusCode, bytes: &[u8]) -> Result<T, ToolError> {
     if status.is_success() {
-        return parse_untrusted(&bytes).map_err(ToolError::new);
+        return parse_untrusted(bytes).map_err(ToolError::new);
     }
-    let problem: Problem = serde_json::from_slice(&bytes).map_err(ToolError::new)?;
+    let problem: Problem = serde_json::from_slice(bytes).map_err(ToolError::new)?;
     Err(ToolError::new(problem.detail))
 }
 
@@ -176,7 +203,7 @@ impl FromRequestParts<Router> for Upstream {
 #[cfg(test)]
 mod tests {
     use axum::Json;
-    use axum::http::{HeaderMap, StatusCode};
+    use axum::http::HeaderMap;
     use axum::routing::post;
     use serde_json::json;
 

@@ -34,7 +34,7 @@ fn stdio_server_suits_strict_and_sloppy_clients() {
         (json!({ "name": "vote_command", "arguments": vote }), "gov vote 7 yes"),
         (json!({ "name": "vote_command", "arguments": vote.to_string() }), "gov vote 7 yes"),
         (json!({ "name": "vote_command", "arguments": { "proposal": "x" } }), "`proposal` must be an integer"),
-        (json!({ "name": "council", "arguments": { "question": 1, "sample": "", "seconds": null } }), "cannot reach"),
+        (json!({ "name": "council", "arguments": { "question": 1, "model": "", "thorough": null } }), "cannot reach"),
         (json!({ "name": "find", "arguments": { "skill": "" } }), "cannot reach"),
         (json!({ "name": "find", "arguments": null }), "cannot reach"),
         (json!({ "name": "find" }), "cannot reach"),

@@ -73,8 +73,6 @@ async def concurrent_tasks_are_paid_once_and_local_ones_are_free():
         cost = sum(task["bill"]["cost_uftns"] for task in tasks[:3])
         assert all(task["bill"]["payment"] for task in tasks), tasks
         same(spent(token), cost)
-        council = await done(mesh, "council", question="yes", to=["local"], seconds=4)
-        assert [group["answer"].strip() for group in council["groups"]] == ["yes"], council
         free = await done(mesh, "ask", agent="local", question="d")
         same((free["output"].strip(), free["bill"]["cost_uftns"], free["bill"]["payment"], spent(token)), ("d", 0, None, cost))
         failure = await call(mesh, "ask", agent="echo", question="fail")

@@ -85,7 +85,7 @@ async def assistant_proposes_but_cannot_act(token):
         assert len(proposed["simulation"]["effects"]) == 1 and f"plan approve {proposed['hash']}" in proposed["next"]
 
         assert "only the node's owner" in await call("ask", True, agent="notes", question=json.dumps(ADD))
-        assert "none of the selected agents" in await call("council", True, question=json.dumps(ADD))
+        await call("council", True, model="council:notes", question=json.dumps(ADD))
     for verb in ["approve", "run"]:
         assert http(token, f"/v1/plans/{proposed['hash']}/{verb}", {})[0] in (401, 403)
     assert http(token, "/openai/v1/chat/completions", {"model": "notes", "messages": [], **ADD})[0] != 200

@@ -3,6 +3,7 @@
 QUESTIONS sets how many of the 700 recorded questions are replayed.
 """
 
+import asyncio
 import json
 import os
 import re
@@ -10,8 +11,11 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import httpx2
 import openai
 from lab import PROGRAM, Lab, check, eventually, same, wait_until
+from mcp import Client, StdioServerParameters
+from mcp.client.streamable_http import streamable_http_client
 from replay import RECORDS, Replay, Script
 
 MODELS = ["mixtral-8x7b", "175b-verification", "gpt-4"]
@@ -187,6 +191,47 @@ def plan_asks_the_council_of_other_members():
     assert all(word in logs for word in [*MODELS[:2], "ana", "ben"]), logs
 
 
+async def mcp_over_http(token, **arguments):
+    http = httpx2.AsyncClient(headers={"Authorization": f"Bearer {token}"}, timeout=60, trust_env=False)
+    async with http, Client(streamable_http_client(f"http://127.0.0.1:{user.port}/mcp", http_client=http)) as mesh:
+        return await mesh.call_tool("council", arguments)
+
+
+async def mcp_over_stdio(token, **arguments):
+    variables = {**user.variables, "MESH30K_TOKEN": token}
+    async with Client(StdioServerParameters(command=str(PROGRAM), args=["node", "mcp"], env=variables, cwd=user.home)) as mesh:
+        return await mesh.call_tool("council", arguments)
+
+
+def spent(token):
+    url = f"http://127.0.0.1:{user.port}/v1/budget"
+    return httpx2.get(url, headers={"Authorization": f"Bearer {token}"}, trust_env=False).json()["spent_uftns"]
+
+
+def mcp_asks_the_council_within_the_limit_of_its_token():
+    poor = user.run("node", "token", "add", "poor", "--spend", "0.000001").strip()
+    for name, call in [("http", mcp_over_http), ("stdio", mcp_over_stdio)]:
+        token = user.run("node", "token", "add", name, "--spend", "10").strip()
+        follow("Lyon", "Nice", "Paris")
+        result = asyncio.run(call(token, question=CAPITAL, model=COUNCIL))
+        assert not result.is_error, result
+        reply = result.structured_content
+        same((reply["answer"], reply["sources"]["outcome"]), ("Paris", "escalated"))
+        same([source["member"] for source in reply["sources"]["calls"]], ["ana", "ben", "cyd"])
+        assert reply["bill"]["cost_uftns"] > 0, reply
+        wait_until("the token has paid", lambda: spent(token) >= reply["bill"]["cost_uftns"])
+
+        follow("Paris", "Paris", "Paris")
+        refused = asyncio.run(call(poor, question=CAPITAL))
+        assert refused.is_error and "FTNS" in refused.content[0].text, refused
+        same(request_counts(), [0, 0, 0])
+
+    # The stdio server could read the owner's token, but must not use it.
+    refused = asyncio.run(mcp_over_stdio("", question=CAPITAL))
+    assert refused.is_error and "needs a spending token" in refused.content[0].text, refused
+    same(request_counts(), [0, 0, 0])
+
+
 def scores_rank_the_models_and_a_loss_raises_an_alert():
     def alerts():
         return [alert["cause"] for alert in json.loads(user.get("/v1/status"))["alerts"] if alert["kind"] == "model"]
@@ -271,6 +316,7 @@ with Lab() as lab:
         interrupt_stops_every_call,
         file_resumes_and_survives_a_damaged_line,
         plan_asks_the_council_of_other_members,
+        mcp_asks_the_council_within_the_limit_of_its_token,
         scores_rank_the_models_and_a_loss_raises_an_alert,
         question_over_its_budget_does_not_stop_the_file,
         check_stores_no_score_that_it_has_not_measured,

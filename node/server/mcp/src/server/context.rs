@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use mesh30k_api::calls::{CallRequest, CallRow};
 use mesh30k_api::tasks::{TaskStatus, TimelineEntry};
+use mesh30k_client::models::ChatAnswer;
 use mesh30k_ledger::types::Hash;
 use rmcp::model::{ProgressNotificationParam, ProgressToken};
 use rmcp::{Peer, RoleServer};
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::error::ToolError;
 use crate::upstream::ToolApi;
 
-/// Maximum time that a tool waits for a result. It is shorter than the timeouts of the API client and of MCP clients.
+/// Maximum time that a tool waits for a task. It is shorter than the timeouts of the API client and of MCP clients.
 const WAIT: Duration = Duration::from_secs(25);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -57,12 +57,18 @@ impl Context {
     /// Returns a call's state when it has ended, or after [`WAIT`].
     pub(super) async fn wait(&self, id: Hash) -> Result<CallRow, ToolError> {
         self.task.get_or_init(|| Watched { id, is_owned: false });
-        self.poll(&format!("/v1/calls/{id}")).await
+        let path = format!("/v1/calls/{id}?wait_ms={}", WAIT.as_millis());
+        self.unless_cancelled(self.node.get(path)).await
     }
 
-    /// Sends a long-poll request, and abandons it if the client cancels.
-    pub(super) async fn poll<T: DeserializeOwned + Send + 'static>(&self, path: &str) -> Result<T, ToolError> {
-        let answer = self.cancelled.run_until_cancelled(self.node.get(format!("{path}?wait_ms={}", WAIT.as_millis())));
+    /// Returns the gateway's answer to a chat completion.
+    pub(super) async fn chat(&self, request: Value) -> Result<ChatAnswer, ToolError> {
+        self.unless_cancelled(self.node.chat(request)).await
+    }
+
+    /// Abandons `request` if the client cancels.
+    async fn unless_cancelled<T>(&self, request: impl Future<Output = Result<T, ToolError>>) -> Result<T, ToolError> {
+        let answer = self.cancelled.run_until_cancelled(request);
         answer.await.unwrap_or_else(|| Err(ToolError::new("the client cancelled the call")))
     }
 

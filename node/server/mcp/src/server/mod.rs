@@ -3,7 +3,7 @@
 //! Each tool is a struct of arguments that implements `Tool`. Its doc comments become the description that the model
 //! reads. There are five groups:
 //! - `queries`: free, read-only lookups of agents, resources, balances and carbon intensity.
-//! - `work`: tasks and councils.
+//! - `work`: tasks and the council.
 //! - `run`: native jobs and WASI programs.
 //! - `plans`: checking and proposing plans.
 //! - `commands`: CLI commands for actions that need a user's key.
@@ -57,7 +57,7 @@ static TOOLS: [Entry; 17] = [
     Entry::of::<queries::Find>("find", &[ReadMesh]),
     Entry::of::<queries::Resources>("resources", &[ReadMesh]),
     Entry::of::<work::Ask>("ask", &[Call, FollowWork]),
-    Entry::of::<work::Council>("council", &[Ask, FollowWork]),
+    Entry::of::<work::Council>("council", &[Ask]),
     Entry::of::<work::Submit>("submit", &[Call, FollowWork]),
     Entry::of::<run::Run>("run", &[Call, FollowWork, ReadMesh]),
     Entry::of::<work::Wait>("wait", &[Call, FollowWork]),

@@ -1,11 +1,10 @@
 //! MCP tools that run work on agents.
 //!
-//! Each tool returns before the client's timeout expires. Otherwise the model would retry the call and pay twice.
+//! A tool that starts a task returns before the client's timeout expires. Otherwise the model would retry the call and
+//! pay twice. A council is not a task and has no ID to wait for, so `council` returns only with the answer.
 
 use mesh30k_api::calls::{AgentAddress, CallRequest};
-use mesh30k_api::councils::{CouncilReport, CouncilRequest};
-use mesh30k_api::events::Recipient;
-use mesh30k_arrival_core::event::EventId;
+use mesh30k_api::models::{COUNCIL, virtual_model};
 use mesh30k_ledger::types::Hash;
 use mesh30k_ledger::types::Skill;
 use rmcp::schemars::{self, JsonSchema};
@@ -68,57 +67,60 @@ impl Tool for Submit {
     }
 }
 
-/// Get independent answers from the agents attached to this node. The node shows no answer to any agent before all
-/// are committed. Answers that agree are grouped. Free. If `state` is still `working` after 25 seconds, call
-/// `wait` with the `id`.
+/// Ask several language models one question and return one answer, its sources and the bill. The cheaper models vote,
+/// and the strongest decides if they disagree. Costs the models' prices, again for each repeated call. May take minutes.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Council {
-    /// The question. Answers agree if they give the same number, choice, name or JSON.
+    /// The complete prompt. The models receive no other context.
     question: String,
-    /// Names of the agents to ask. By default, only models are asked.
-    #[schemars(with = "Option<Vec<String>>")]
-    to: Option<Vec<Recipient>>,
-    /// Ask a random sample of this many agents, 1 to 64.
-    #[schemars(range(min = 1, max = 64))]
-    sample: Option<u32>,
-    /// Time allowed for answering, in seconds. Defaults to a prediction from the agents' past response times.
-    seconds: Option<u16>,
+    /// A council of named models with the strongest last, such as `council:small,medium,large`. Defaults to `council`,
+    /// which has the three best models.
+    model: Option<String>,
+    /// Let the models write drafts, and the strongest merge them. Use this for a question without a short answer.
+    thorough: Option<bool>,
 }
 
 impl Tool for Council {
     const IS_READ_ONLY: bool = false;
 
     async fn call(self, context: Context) -> Result<Value, ToolError> {
-        let Self { question, to, sample, seconds } = self;
-        let to = to.unwrap_or_default();
-        let in_us = seconds.map(|seconds| i64::from(seconds) * 1_000_000);
-        let request = CouncilRequest { question, to, sample, in_us, ..CouncilRequest::default() };
-        let body = json!(request);
-        let begun: CouncilReport = context.node.post("/v1/councils/own", body).await?;
-        wait_for_council(&context, begun.council).await
+        let model = self.model.as_deref().unwrap_or(COUNCIL);
+        if virtual_model(model) != Some(COUNCIL) {
+            return Err(ToolError::new(format!(
+                "`{model:.80}` is not a council; write `council:NAME,NAME`, or call `ask` for a single model"
+            )));
+        }
+
+        let request = json!({
+            "model": model,
+            "messages": [{ "role": "user", "content": self.question }],
+            "mesh30k": { "thorough": self.thorough },
+        });
+        let answer = context.chat(request).await?;
+        Ok(json!({
+            "answer": answer.text,
+            "is_cut_off": answer.is_cut_off,
+            "sources": answer.sources,
+            "bill": answer.bill,
+        }))
     }
 }
 
-/// Wait up to 25 seconds for the result of `submit`, `ask`, `run` or `council`. Call it again while `state` is `working`.
-/// Free.
+/// Wait up to 25 seconds for the result of `submit`, `ask` or `run`. Call it again while `state` is `working`. Free.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Wait {
     /// The `id` returned by that call.
-    id: String,
+    #[schemars(with = "String")]
+    id: Hash,
 }
 
 impl Tool for Wait {
     const IS_READ_ONLY: bool = true;
 
     async fn call(self, context: Context) -> Result<Value, ToolError> {
-        let ids = (self.id.parse::<Hash>().ok(), self.id.parse::<EventId>().ok());
-        match ids {
-            (Some(task), _) => result::of(context.wait(task).await?, context.node, None).await,
-            (_, Some(council)) => wait_for_council(&context, council).await,
-            _ => Err(ToolError::new(format!("`{:.80}` is not an ID returned by submit, ask, run or council", self.id))),
-        }
+        result::of(context.wait(self.id).await?, context.node, None).await
     }
 }
 
@@ -158,10 +160,4 @@ impl Tool for Cancel {
         let task = context.cancel(self.id).await?;
         Ok(json!({ "id": task.id, "state": task.state }))
     }
-}
-
-async fn wait_for_council(context: &Context, id: EventId) -> Result<Value, ToolError> {
-    let report: CouncilReport = context.poll(&format!("/v1/councils/{id}")).await?;
-    let state = if report.complete { "done" } else { "working" };
-    Ok(json!({ "id": id.to_string(), "state": state, "groups": report.groups, "members": report.members }))
 }
