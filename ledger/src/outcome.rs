@@ -84,6 +84,6 @@ pub(crate) fn outcome_leaves(outcomes: &[Outcome], transactions: &[TxId], due: &
 
 /// Computes a commitment's outcomes root from the transaction outcomes and the automatic events.
 #[must_use]
-pub fn outcomes_root(outcomes: &[Outcome], transactions: &[TxId], due: &[DueEvent]) -> Hash {
+pub(crate) fn outcomes_root(outcomes: &[Outcome], transactions: &[TxId], due: &[DueEvent]) -> Hash {
     merkle::root(&outcome_leaves(outcomes, transactions, due))
 }

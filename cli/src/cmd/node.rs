@@ -144,9 +144,9 @@ pub(crate) enum Node {
     Init(InitArgs),
     /// Recover a mesh or a network that has halted or lost its validator majority.
     Recover(Recover),
-    /// Export a stopped node's ledger to a file, with proof of finality or as an accounting journal.
+    /// Export a stopped node's ledger state with its proof of finality, or an accounting journal.
     Export(export::Export),
-    /// Initialise a new node from an exported ledger instead of syncing every block.
+    /// Initialise a new node from an exported state instead of syncing every block.
     Import(export::Import),
 }
 

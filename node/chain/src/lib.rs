@@ -35,7 +35,6 @@
 
 mod agreement;
 mod announcer;
-pub mod archive;
 pub mod base_services;
 mod branch_store;
 mod censorship;
@@ -45,6 +44,7 @@ pub mod disk;
 mod driver;
 mod epochs;
 mod evidence;
+pub mod export;
 mod fencing;
 mod halt;
 mod handle;

@@ -133,9 +133,6 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
     } = parts;
     let context = genesis.context();
     let store = open_store(kv, &settings);
-    if store.roll_back_import()? {
-        tracing::warn!("rolled back an interrupted ledger import; starting from the genesis");
-    }
     if query::is_initialized(&store)? {
         let found = query::context(&store)?.genesis;
         if found != context.genesis {

@@ -37,7 +37,6 @@ impl Stopped {
         let kv: Arc<dyn KvStore> =
             Arc::new(RocksStore::open_with(&data.db(), config.ledger.memory(), Arc::new(|why| end_process(why)))?);
         let store = LedgerStore::new(Arc::clone(&kv));
-        store.roll_back_import()?;
         Ok(Self { genesis, data, kv, store })
     }
 

@@ -10,7 +10,7 @@ use mesh30k_consensus::finality::complaint::Complaint;
 use mesh30k_consensus::finality::snapshot::Pair;
 use mesh30k_consensus::raft::OffenceKind;
 use mesh30k_fuzz::common::{key, mesh, operator, vote};
-use mesh30k_fuzz::files::ARCHIVE;
+use mesh30k_fuzz::files::CERTIFIED_EXPORT;
 use mesh30k_fuzz::operations::{FOUNDER, PRIVATE, Step};
 use mesh30k_fuzz::wire::{self, ledger, sectors};
 use mesh30k_fuzz::world::CERTIFIED;
@@ -142,7 +142,7 @@ fn ledger_files() -> Vec<Input> {
     }
     vec![
         input("export", "some-records", some.join("\n")),
-        input("archive", "head", ARCHIVE[..3].join("\n")),
+        input("certified_export", "head", CERTIFIED_EXPORT[..3].join("\n")),
         input("genesis", "test", serde_json::to_string(&world.genesis).expect("it can be written")),
     ]
 }

@@ -1,10 +1,8 @@
-//! Fuzz targets for files that operators supply: genesis, state exports, archives and restart commands.
+//! Fuzz targets for files that operators supply: genesis, state exports and restart commands.
 
 use std::sync::{Arc, LazyLock};
 
-use mesh30k_chain_core::{
-    FinalBlock, History, LedgerStore, RestartContext, SignedRestart, SignedStatement, StoredBlock,
-};
+use mesh30k_chain_core::{FinalBlock, LedgerStore, RestartContext, SignedRestart, SignedStatement, StoredBlock};
 use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_ledger::codec::{decode, encode};
@@ -72,8 +70,8 @@ fn written(changes: &ChangeSet) -> Option<Vec<String>> {
     Some(lines)
 }
 
-/// A valid archive that contains only the latest block and its state.
-pub static ARCHIVE: LazyLock<Vec<String>> = LazyLock::new(|| {
+/// A valid export of the latest state, with its finality proof.
+pub static CERTIFIED_EXPORT: LazyLock<Vec<String>> = LazyLock::new(|| {
     let store = memory();
     let certified = &*CERTIFIED;
     let state = certified.world.state.entries().map(|(key, value)| (key.to_vec(), Some(value.to_vec()))).collect();
@@ -90,7 +88,7 @@ pub static ARCHIVE: LazyLock<Vec<String>> = LazyLock::new(|| {
     let block = FinalBlock { stored: &stored, changes: &changes, transactions, position: None };
     store.commit(&block).expect("memory does not fail");
     let mut lines = Vec::new();
-    store.archive(History::Kept, |line| lines.push(line)).expect("its last block is certified");
+    store.export_state(|line| lines.push(line)).expect("its last block is certified");
     lines
 });
 
@@ -98,34 +96,24 @@ fn memory() -> LedgerStore {
     LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()))
 }
 
-/// Replaces the first lines of a valid archive with the input, and imports the result into a node that has only its
+/// Replaces the first lines of a valid export with the input, and imports the result into a node that has only its
 /// genesis.
 ///
-/// The import may succeed only if it yields the certified ledger. Exporting that ledger must reproduce the file. A
-/// failed import must leave no data behind.
-pub fn archive(bytes: &[u8]) {
+/// The import may succeed only if it yields the certified state. A failed import must leave no data behind.
+pub fn certified_export(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let given = text.split('\n').count();
-    let lines: Vec<&str> = text.split('\n').chain(ARCHIVE.iter().skip(given).map(String::as_str)).collect();
+    let lines: Vec<&str> = text.split('\n').chain(CERTIFIED_EXPORT.iter().skip(given).map(String::as_str)).collect();
     let store = memory();
     let genesis = CERTIFIED.world.genesis.initial_changes().expect("the genesis is sound");
     store.replace_state(&genesis, None).expect("memory does not fail");
-    let height = CERTIFIED.block.header.height;
-    let Ok(tip) = store.read_archive(&CERTIFIED.world.genesis, lines.iter().map(Ok)) else {
-        assert!(store.block(height).expect("memory does not fail").is_none(), "a refused archive left a block");
-        assert!(!store.roll_back_import().expect("memory does not fail"), "a refused archive was not taken back");
+    let Ok(tip) = store.import_state(&CERTIFIED.world.genesis, lines.iter().map(Ok)) else {
+        assert!(store.final_tip().expect("memory does not fail").is_none(), "a refused export left a tip");
         return;
     };
     assert_eq!(tip.block, CERTIFIED.block.id());
     let root = mesh30k_ledger::query::tip(&store).expect("state can be read").state_root;
     assert_eq!(root, CERTIFIED.execution.commitment.state_root);
-    // Export again only if the block was imported. An archive must contain the block, because importers verify the
-    // state against it.
-    if store.block(height).expect("memory does not fail").is_some() {
-        let mut again = Vec::new();
-        store.archive(History::Kept, |line| again.push(line)).expect("it was just read");
-        assert_eq!(again, lines, "what was read is written otherwise");
-    }
 }
 
 /// Decodes a restart command or a validator's signed restart statement. The input is either JSON (the file format) or

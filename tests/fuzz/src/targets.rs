@@ -6,9 +6,9 @@ pub type Target = fn(&[u8]);
 /// All targets, as `(name, function)`. The name is also the target's folder in `corpus`.
 pub const ALL: &[(&str, Target)] = &[
     ("api_body", crate::api::api_body),
-    ("archive", crate::files::archive),
     ("block", crate::objects::block),
     ("certificate", crate::objects::certificate),
+    ("certified_export", crate::files::certified_export),
     ("conflict_wire", crate::wire::conflicts::conflict_wire),
     ("event_wire", crate::wire::event::event_wire),
     ("evidence", crate::objects::evidence),

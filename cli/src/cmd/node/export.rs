@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use mesh30k_chain::archive::{self, Archived, History};
+use mesh30k_chain::export;
 use mesh30k_files::Access;
 use serde_json::json;
 
@@ -21,12 +21,9 @@ pub(crate) struct Export {
     /// Output file, which must not exist yet.
     #[arg(long = "out", short = 'o')]
     file: PathBuf,
-    /// Omit the blocks. A node initialised from such a file cannot serve receipts for earlier transactions.
-    #[arg(long)]
-    state_only: bool,
     /// Write all transfers as a double-entry journal for hledger instead. Every block is re-executed and compared with
     /// its certified result.
-    #[arg(long, conflicts_with = "state_only")]
+    #[arg(long)]
     journal: bool,
     #[command(flatten)]
     node: NodeArgs,
@@ -38,12 +35,11 @@ impl Export {
         create_with(&self.file, Access::Shared, |writer| {
             let config = self.node.read()?;
             let (what, last) = if self.journal {
-                let last = archive::journal(&config, writer)?;
+                let last = export::journal(&config, writer)?;
                 (format!("transfers up to block {last}"), last)
             } else {
-                let history = if self.state_only { History::StateOnly } else { History::Kept };
-                let archived = archive::export(&config, history, writer)?;
-                (held(archived), archived.last)
+                let last = export::state(&config, writer)?;
+                (format!("the state after block {last}"), last)
             };
             Ok(Output::new(&json!({ "file": file, "height": last })).with_line(format!("{what} written to {file}")))
         })
@@ -63,18 +59,9 @@ pub(crate) struct Import {
 impl Import {
     pub(super) fn run(self) -> Result<Output> {
         let lines = File::open(&self.file).with_context(|| format!("cannot read {}", self.file.display()))?;
-        let height = archive::import(&self.node.read()?, BufReader::new(lines))?;
+        let height = export::import(&self.node.read()?, BufReader::new(lines))?;
         let mut out = Output::new(&json!({ "height": height }));
-        out.line(format!("imported the ledger up to block {height}; start the node to continue from there"));
+        out.line(format!("imported the state after block {height}; start the node to continue from there"));
         Ok(out)
-    }
-}
-
-fn held(archived: Archived) -> String {
-    let Archived { first, last } = archived;
-    match first {
-        Some(first) if first == last => format!("block {last} and the state after it"),
-        Some(first) => format!("blocks {first} to {last} and the state after them"),
-        None => format!("the state after block {last}, without blocks,"),
     }
 }

@@ -18,7 +18,7 @@
 //! - [`HubPoller`] and [`ResendSchedule`] choose an ordinary node's hubs for blocks and transactions.
 //! - [`Restart`] and [`RecoveryFollower`] resume a halted chain on the operators' command. In a private
 //!   mesh, and while one key runs a public network, one node calls [`recover_alone`] instead.
-//! - [`LedgerStore::archive`] and [`LedgerStore::read_archive`] export and import the ledger as a file.
+//! - [`LedgerStore::export_state`] and [`LedgerStore::import_state`] export and import the state as a file.
 //!
 //! # Invariants
 //! - Only final blocks enter the stored chain, each atomically with its state changes.
@@ -28,7 +28,6 @@
 
 mod admission_digest;
 mod app;
-mod archive;
 mod block_time;
 mod branch;
 mod catch_up;
@@ -37,6 +36,7 @@ mod censorship_detector;
 mod chunk_plan;
 mod complaint_tally;
 mod core;
+mod export;
 mod fence;
 mod fork_choice;
 mod hub_poller;
@@ -65,7 +65,6 @@ mod watchdog;
 
 pub use admission_digest::{admission_digest, undo_admission};
 pub use app::{Hooks, LedgerApp, SharedCore, Worker};
-pub use archive::{ArchiveError, Archived, History, HistoryError, MAX_ARCHIVE_LINE_BYTES};
 pub use block_time::{MAX_ORDER_AHEAD_MS, WrongBlockTime};
 pub use branch::{Branch, BranchPoint, BranchStatus};
 pub use catch_up::{BlockRequest, CatchUp};
@@ -76,6 +75,7 @@ pub use chunk_plan::{
     SOURCES_MAX,
 };
 pub use core::{AgreementMessage, Applied, Core, Finalized, StorageFailed};
+pub use export::{ExportError, MAX_EXPORT_LINE_BYTES};
 pub use fence::{Fence, FenceExit, FenceSurvey, FenceWatch, listen_ms};
 pub use fork_choice::{ForkChoice, ForkVerdict, InvitedBranch, PeerBranch};
 pub use hub_poller::{HubPoller, LONG_POLL_MS, POLL_TIMEOUT_MS, PollOutcome};

@@ -4,7 +4,6 @@ mod candidate;
 pub(crate) mod carbon;
 mod copy;
 mod history;
-mod import;
 mod index;
 mod pruning;
 mod recovery;
@@ -43,7 +42,7 @@ const POSITION_KEY: &[u8] = b"ledger/final-position";
 /// Height, id, commitment and timestamp of the last final block.
 const TIP_KEY: &[u8] = b"ledger/final-tip";
 /// Maximum size of a stored block with its outcomes, in bytes.
-pub(crate) const STORED_BLOCK_BYTES_MAX: usize = 16 * 1_024 * 1_024;
+const STORED_BLOCK_BYTES_MAX: usize = 16 * 1_024 * 1_024;
 
 /// Marker that is set when the sign log is created. If the marker exists but the sign log does not, the sign log was
 /// lost.
@@ -164,6 +163,24 @@ impl LedgerStore {
                 // A former validator's log position belongs to the Raft group of an earlier epoch.
                 batch.delete(Table::Misc, POSITION_KEY.to_vec());
             }
+        }
+        let _writing = self.commit.write();
+        self.cache.replace(changes, || self.kv.write(&batch))
+    }
+
+    /// Atomically replaces the genesis state with an imported state and its validator-set changes.
+    pub(crate) fn write_import(
+        &self,
+        changes: &ChangeSet,
+        tip: &FinalTip,
+        validator_set_changes: &[ValidatorSetChange],
+    ) -> Result<(), StoreError> {
+        let mut batch = WriteBatch::new();
+        self.delete_state(&mut batch)?;
+        put_changes(&mut batch, changes);
+        put_tip(&mut batch, tip);
+        for handover in validator_set_changes {
+            put_set_change(&mut batch, handover);
         }
         let _writing = self.commit.write();
         self.cache.replace(changes, || self.kv.write(&batch))

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use mesh30k_chain_core::{History, LedgerStore};
+use mesh30k_chain_core::LedgerStore;
 use mesh30k_config::datadir::LEDGER_COPY_FILE;
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_files::{Access, AtomicFile, if_present, spare};
@@ -33,6 +33,13 @@ const EMPTY_BLOCKS_MAX: u64 = 120;
 
 /// Keeps a slow periodic copy from replacing the newer one that is written at shutdown.
 static WRITING: Mutex<()> = Mutex::new(());
+
+/// Selects whether a copy includes the history.
+#[derive(Clone, Copy)]
+pub(super) enum History {
+    Kept,
+    StateOnly,
+}
 
 /// Writes a copy of the ledger.
 pub(super) fn write(store: &LedgerStore, history: History, out: impl Write) -> Result<(), DatabaseError> {

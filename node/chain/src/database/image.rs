@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
-use mesh30k_chain_core::{History, LedgerStore};
+use mesh30k_chain_core::LedgerStore;
 use mesh30k_consensus::storage::{KvStore, RocksStore, StoreError};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, Height, NodeId};
@@ -44,6 +44,6 @@ impl LedgerImage {
     /// # Errors
     /// The ledger cannot be read, or `out` fails.
     pub fn write(&self, out: impl Write) -> Result<(), DatabaseError> {
-        copy::write(&self.store, History::Kept, out)
+        copy::write(&self.store, copy::History::Kept, out)
     }
 }

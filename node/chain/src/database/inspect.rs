@@ -30,7 +30,6 @@ pub(super) fn verify(kv: &Arc<dyn KvStore>) -> Result<Option<Height>, StoreError
     // The rows are readable, so any further error is in their content.
     let corrupt = |error: StateError| StoreError::Corrupt { reason: error.to_string() };
     let store = LedgerStore::new(Arc::clone(kv));
-    store.roll_back_import()?;
     if !query::is_initialized(&store).map_err(corrupt)? {
         return Ok(None);
     }

@@ -1,7 +1,7 @@
 //! Chaos tests: real node processes are killed, wiped or absent while the mesh is working. Each module tests one
 //! guarantee:
 //!
-//! - `archive`: a new node starts from the exported ledger of a lost node, including its history.
+//! - `export`: a new node starts from the exported state of a lost node.
 //! - `full_disk`: a node that is out of space stops writing, reports it and resumes automatically. A stopping leader
 //!   transfers leadership.
 //! - `leader`: the ledger fails over, and acknowledged payments are durable.
@@ -17,7 +17,7 @@
 //!
 //! `tests/README.md` explains how to make `leader` and `wiped` fail on purpose.
 
-mod archive;
+mod export;
 pub(crate) mod full_disk;
 mod leader;
 mod members;

@@ -17,7 +17,7 @@ use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::types::{Capabilities, Hash, Height, Purpose, TimeMs, TxId, Uftns};
 use proptest::prelude::*;
 
-use crate::archive::{account, finalise_all, key, newcomer, sign};
+use crate::export::{account, finalise_all, key, newcomer, sign};
 use crate::private_pruning::{admit_with, free_work, private_genesis};
 
 // The key numbers of accounts and invitations.

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod altered_blocks;
-mod archive;
+mod export;
 mod faults;
 mod flooding;
 mod invariant_violation;

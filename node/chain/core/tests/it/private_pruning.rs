@@ -17,7 +17,7 @@ use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::state::{MemoryState, StateRead as _};
 use mesh30k_ledger::types::{AgentId, Hash, Height, NodeId, Purpose, Round, TimeMs};
 
-use crate::archive::{account, finalise, genesis, key, newcomer};
+use crate::export::{account, finalise, genesis, key, newcomer};
 
 pub fn private_genesis() -> Genesis {
     let Genesis { chain, time, mut nodes, regions, .. } = genesis("lab");

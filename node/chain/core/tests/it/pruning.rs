@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use mesh30k_chain_core::{History, LedgerStore};
+use mesh30k_chain_core::LedgerStore;
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::types::{Height, TimeMs};
 use proptest::prelude::*;
 
-use crate::archive::{account, genesis, key, pay, whole};
+use crate::export::{account, genesis, key, pay, whole};
 
 /// The time between two blocks made by `pay`.
 const BLOCK_MS: u64 = 100;
@@ -152,8 +152,8 @@ proptest! {
             prop_assert_eq!(store.history(&account(n), 100).unwrap(), expected);
         }
         let mut lines = Vec::new();
-        store.archive(History::Kept, |line| lines.push(line)).unwrap();
+        store.export_state(|line| lines.push(line)).unwrap();
         let (_, _disk, copy) = start(0);
-        prop_assert_eq!(copy.read_archive(&genesis, lines.iter().map(Ok)).unwrap().height, Height(tip));
+        prop_assert_eq!(copy.import_state(&genesis, lines.iter().map(Ok)).unwrap().height, Height(tip));
     }
 }

@@ -8,7 +8,7 @@ use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Epoch, Hash, Height, NodeId, Round};
 
-use crate::archive::{account, genesis, key, newcomer, pay};
+use crate::export::{account, genesis, key, newcomer, pay};
 
 /// Key 1 is the founder's account key, and key 9 its validator key.
 fn test_network() -> Genesis {

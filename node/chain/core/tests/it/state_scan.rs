@@ -6,7 +6,7 @@ use mesh30k_chain_core::LedgerStore;
 use mesh30k_consensus::storage::{FlushMode, MemDisk, ScanLimit};
 use mesh30k_ledger::state::StateRead;
 
-use crate::archive::genesis;
+use crate::export::genesis;
 
 #[test]
 fn scan_is_not_cut_at_the_default_byte_limit() {

@@ -10,7 +10,7 @@ use mesh30k_ledger::validator_set_change::needed_for_certificate;
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 
-use super::archive::{comes_back, comes_back_between_two_epochs};
+use super::export::{comes_back, comes_back_between_two_epochs};
 use super::sim::observer::OBSERVER;
 use super::sim::scene::{Scene, each_seed};
 use super::sim::{Plan, run, seat};
@@ -57,7 +57,7 @@ fn the_genesis_is_enough(scene: &Scene, store: &LedgerStore, last: u64) {
         assert_eq!(bare.verify(genesis).is_ok(), led == 0);
     }
     assert_eq!((led, all.len()), (1, 1));
-    assert_eq!(comes_back(genesis, store), Height(1));
+    comes_back(genesis, store);
     comes_back_between_two_epochs(genesis, store);
 }
 

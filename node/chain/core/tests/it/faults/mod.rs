@@ -3,11 +3,11 @@
 //! A failure prints its seed and trace. Reproduce it with `cargo run -p mesh30k-chain-core --example faults -- SEED`.
 #![allow(unreachable_pub)]
 
-mod archive;
 mod byzantine;
 mod clocks;
 mod empty_blocks;
 mod epochs;
+mod export;
 mod full_disk;
 mod injected_bugs;
 mod private_mesh;

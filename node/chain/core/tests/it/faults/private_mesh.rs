@@ -22,8 +22,8 @@ use mesh30k_ledger::validator_set_change::{ValidatorSetChange, needed_for_certif
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 
-use super::archive::{comes_back, newcomer};
 use super::epochs::kept_running;
+use super::export::{comes_back, newcomer};
 use super::sim::Plan;
 use super::sim::genesis::{START_MS, account_of, genesis, key, validator_key};
 use super::sim::scene::{Scene, each_seed};

@@ -16,7 +16,7 @@ use mesh30k_ledger::validator_set_change::needed_for_certificate;
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 
-use super::archive::comes_back;
+use super::export::comes_back;
 use super::sim::malice::Attack;
 use super::sim::scene::{Scene, each_seed};
 

@@ -1,10 +1,9 @@
-//! Archive checks for simulation runs: an import must reproduce the exporter's ledger byte for byte.
+//! Export checks for simulation runs: an import must reproduce the exporter's state.
 
 use std::sync::Arc;
 
-use mesh30k_chain_core::{FinalBlock, History, LedgerStore, StoredBlock};
+use mesh30k_chain_core::{FinalBlock, LedgerStore, StoredBlock};
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
-use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::execute::{Execution, execute};
 use mesh30k_ledger::finality_proof::FinalityProof;
 use mesh30k_ledger::genesis::Genesis;
@@ -21,36 +20,22 @@ pub(super) fn newcomer(genesis: &Genesis) -> LedgerStore {
     store
 }
 
-/// Asserts that the ledger survives an export and import unchanged. Returns the archive's first block.
-pub(super) fn comes_back(genesis: &Genesis, store: &LedgerStore) -> Height {
+/// Asserts that the state survives an export and import unchanged, and that the receipts of the stored blocks verify.
+pub(super) fn comes_back(genesis: &Genesis, store: &LedgerStore) {
     let mut lines = Vec::new();
-    let held = store.archive(History::Kept, |line| lines.push(line)).unwrap();
+    let last = store.export_state(|line| lines.push(line)).unwrap();
     let copy = newcomer(genesis);
-    let tip = copy.read_archive(genesis, lines.iter().map(Ok)).unwrap_or_else(|error| panic!("{error:?}"));
+    let tip = copy.import_state(genesis, lines.iter().map(Ok)).unwrap_or_else(|error| panic!("{error:?}"));
     assert_eq!(Some(tip), store.final_tip().unwrap());
     assert_eq!(query::tip(&copy).unwrap(), query::tip(store).unwrap());
     assert_eq!(copy.validator_set_changes().unwrap(), store.validator_set_changes().unwrap());
-    let first = held.first.unwrap();
-    for height in (first.0..=held.last.0).map(Height) {
-        let own = store.block(height).unwrap().unwrap();
-        let other = copy.block(height).unwrap().unwrap();
-        assert_eq!(encode(&own), encode(&other), "block {height}");
-        for (index, signed) in own.block.transactions.iter().enumerate() {
-            assert_eq!(copy.transaction(&signed.id()).unwrap(), Some((height, index)));
-            let receipt = receipt(&copy, genesis, &signed.id());
-            assert_eq!(receipt, self::receipt(store, genesis, &signed.id()));
-            receipt.verify(genesis).unwrap();
-            for account in signed.tx.accounts() {
-                let kept = |(height, _): &(Height, usize)| *height >= first;
-                let history: Vec<_> = store.history(&account, 1_000).unwrap().into_iter().filter(kept).collect();
-                assert_eq!(copy.history(&account, 1_000).unwrap(), history);
-            }
+
+    for height in (1..=last.0).rev().map(Height) {
+        let Some(stored) = store.block(height).unwrap() else { break };
+        for signed in &stored.block.transactions {
+            receipt(store, genesis, &signed.id()).verify(genesis).unwrap();
         }
     }
-    let mut again = Vec::new();
-    copy.archive(History::Kept, |line| again.push(line)).unwrap();
-    assert!(again == lines, "the second file is another one");
-    first
 }
 
 /// Builds a receipt in the same way as a node.
@@ -80,5 +65,5 @@ pub(super) fn comes_back_between_two_epochs(genesis: &Genesis, store: &LedgerSto
         until.commit(&FinalBlock { stored: &stored, changes, transactions, position: None }).unwrap();
     }
     assert_eq!(until.validator_set_changes().unwrap().len(), 1);
-    assert_eq!(comes_back(genesis, &until), Height(1));
+    comes_back(genesis, &until);
 }

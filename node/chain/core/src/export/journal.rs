@@ -6,7 +6,7 @@ use mesh30k_ledger::state::{ChangeSet, MemoryState};
 use mesh30k_ledger::types::Height;
 use mesh30k_ledger::{journal, query};
 
-use super::ArchiveError;
+use super::ExportError;
 use crate::store::LedgerStore;
 
 impl LedgerStore {
@@ -15,15 +15,15 @@ impl LedgerStore {
     /// The result of each block is compared with its certified commitment.
     ///
     /// # Errors
-    /// Returns an [`ArchiveError`] if a block is missing, fails to execute or produces a different result.
-    pub fn journal(&self, genesis: ChangeSet, mut each: impl FnMut(String)) -> Result<Height, ArchiveError> {
+    /// Returns an [`ExportError`] if a block is missing, fails to execute or produces a different result.
+    pub fn journal(&self, genesis: ChangeSet, mut each: impl FnMut(String)) -> Result<Height, ExportError> {
         let last = query::tip(self)?.height;
         let mut state = MemoryState::new();
         state.apply(genesis);
         each(journal::opening(&state)?);
         let validator_set_changes = self.validator_set_changes()?;
         for height in (1..=last.0).map(Height) {
-            let stored = self.block(height)?.ok_or(ArchiveError::NoBlock(height))?;
+            let stored = self.block(height)?.ok_or(ExportError::NoBlock(height))?;
             // Only chain restarts are applied here. A validator-set change decided by vote takes effect when its block
             // is executed.
             let ordered = validator_set_changes.iter().filter(|handover| handover.restart_terms().is_some());
@@ -31,9 +31,9 @@ impl LedgerStore {
                 let changes = changes_of(&state, handover)?;
                 state.apply(changes);
             }
-            let done = execute(&state, &stored.block).map_err(|source| ArchiveError::Block { height, source })?;
+            let done = execute(&state, &stored.block).map_err(|source| ExportError::Block { height, source })?;
             if done.commitment != stored.commitment {
-                return Err(ArchiveError::Differs(height));
+                return Err(ExportError::Differs(height));
             }
             if let Some(entry) = journal::block(&state, &done.changes)? {
                 each(entry);

@@ -1,4 +1,4 @@
-//! Errors of archive export and import.
+//! Errors of state export and import.
 
 use std::io;
 
@@ -10,17 +10,16 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::Height;
 
 use super::FORMAT;
-use super::lineage::HistoryError;
 
-/// An error from exporting or importing a ledger archive.
+/// An error from exporting or importing the ledger.
 #[derive(Debug, thiserror::Error)]
-pub enum ArchiveError {
+pub enum ExportError {
     /// The ledger contains only the genesis.
     #[error("nothing to export: no block is final on this node yet; use the genesis file instead")]
     NothingFinal,
     /// The last final block is not stored, because the state was imported. The state therefore has no finality proof.
     #[error(
-        "block {0} is not stored because this node started from a snapshot or an archive; export again after \
+        "block {0} is not stored because this node started from a snapshot or an export; export again after \
          the next block"
     )]
     NoProof(Height),
@@ -37,27 +36,18 @@ pub enum ArchiveError {
     /// The state section is invalid.
     #[error(transparent)]
     Import(#[from] ImportError),
-    /// The archive belongs to another chain.
+    /// The export belongs to another chain.
     #[error(
-        "the archive is from chain {found} but this node follows {expected}; if the names match, the genesis \
+        "the export is from chain {found} but this node follows {expected}; if the names match, the genesis \
          files differ"
     )]
     OtherChain { found: String, expected: String },
     /// The finality proof is invalid.
-    #[error("the archive's last block is not certified by a validator set that can be verified from the genesis")]
+    #[error("the export's last block is not certified by a validator set that can be verified from the genesis")]
     NotFinal(#[from] FinalityProofError),
-    /// A block line is invalid.
-    #[error("invalid block {height} on line {line}")]
-    History {
-        /// Line number, starting at 1.
-        line: u64,
-        height: Height,
-        #[source]
-        source: HistoryError,
-    },
-    /// The archive is truncated.
-    #[error("the archive is truncated: it ends after line {0}, before the state section")]
-    Truncated(u64),
+    /// The export is truncated.
+    #[error("the export is truncated: it ends after its header")]
+    Truncated,
     #[error("cannot read line {line}")]
     Unread {
         /// Line number, starting at 1.
@@ -65,17 +55,17 @@ pub enum ArchiveError {
         #[source]
         source: io::Error,
     },
-    /// Part of the archive does not match its certificate.
-    #[error("the archive's {0} does not match its certificate")]
+    /// Part of the export does not match its certificate.
+    #[error("the export's {0} does not match its certificate")]
     NotCertified(&'static str),
     /// The node already has final blocks.
     #[error(
-        "this node's ledger is already at block {0}; an archive can only be imported into a node that has no blocks"
+        "this node's ledger is already at block {0}; an export can only be imported into a node that has no blocks"
     )]
     NotNew(Height),
     /// The stored history does not reach back to genesis.
     #[error(
-        "block {0} is not stored because this node pruned it or started from a snapshot or an archive; a journal \
+        "block {0} is not stored because this node pruned it or started from a snapshot or an export; a journal \
          export needs every block, so run it on a founding validator or an archive node"
     )]
     NoBlock(Height),

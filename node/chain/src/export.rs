@@ -2,8 +2,7 @@
 
 use std::io::{self, BufRead, Read as _, Write};
 
-use mesh30k_chain_core::{ArchiveError, MAX_ARCHIVE_LINE_BYTES};
-pub use mesh30k_chain_core::{Archived, History};
+use mesh30k_chain_core::{ExportError, MAX_EXPORT_LINE_BYTES};
 use mesh30k_config::Config;
 use mesh30k_ledger::genesis::GenesisError;
 use mesh30k_ledger::query;
@@ -19,24 +18,23 @@ pub enum LedgerFileError {
     #[error(transparent)]
     Stopped(#[from] StoppedError),
     #[error(transparent)]
-    Archive(#[from] ArchiveError),
+    Export(#[from] ExportError),
     #[error(transparent)]
     Genesis(#[from] GenesisError),
     #[error("cannot read or write the file")]
     File(#[from] io::Error),
 }
 
-/// Exports an archive, one record per line. It contains the stored blocks, the latest state and the state's finality
-/// proof.
+/// Exports the latest state and its finality proof, one record per line. Returns the state's height.
 ///
 /// # Errors
 /// Returns [`LedgerFileError`] if the ledger cannot be read or `out` cannot be written.
-pub fn export(config: &Config, history: History, out: impl Write) -> Result<Archived, LedgerFileError> {
+pub fn state(config: &Config, out: impl Write) -> Result<Height, LedgerFileError> {
     let stopped = Stopped::open(config)?;
     let mut lines = Lines::to(out);
-    let held = stopped.store.archive(history, |line| lines.write(&line))?;
+    let height = stopped.store.export_state(|line| lines.write(&line))?;
     lines.finish()?;
-    Ok(held)
+    Ok(height)
 }
 
 /// Exports every movement of funds since genesis as a double-entry journal.
@@ -53,31 +51,31 @@ pub fn journal(config: &Config, out: impl Write) -> Result<Height, LedgerFileErr
     Ok(height)
 }
 
-/// Imports an archive into a node whose ledger is still at genesis. Returns the new height.
+/// Imports an export into a node whose ledger is still at genesis. Returns the new height.
 ///
 /// # Errors
-/// Returns [`LedgerFileError`] if the archive cannot be read or is rejected. The ledger is then unchanged.
+/// Returns [`LedgerFileError`] if the export cannot be read or is rejected. The ledger is then unchanged.
 pub fn import(config: &Config, file: impl BufRead) -> Result<Height, LedgerFileError> {
     let stopped = Stopped::open(config)?;
     let store = &stopped.store;
-    let state = |error: StateError| LedgerFileError::from(ArchiveError::from(error));
-    if !query::is_initialized(store).map_err(state)? {
-        store.replace_state(&stopped.genesis.initial_changes()?, None).map_err(ArchiveError::from)?;
+    let unreadable = |error: StateError| LedgerFileError::from(ExportError::from(error));
+    if !query::is_initialized(store).map_err(unreadable)? {
+        store.replace_state(&stopped.genesis.initial_changes()?, None).map_err(ExportError::from)?;
     }
-    let tip = store.read_archive(&stopped.genesis, ArchiveLines(file))?;
-    stopped.sync().map_err(ArchiveError::from)?;
+    let tip = store.import_state(&stopped.genesis, ExportLines(file))?;
+    stopped.sync().map_err(ExportError::from)?;
     Ok(tip.height)
 }
 
-/// An iterator over the lines of an archive. Each line must end in a newline and fit the line length limit.
-struct ArchiveLines<R>(R);
+/// An iterator over the lines of an export. Each line must end in a newline and fit the line length limit.
+struct ExportLines<R>(R);
 
-impl<R: BufRead> Iterator for ArchiveLines<R> {
+impl<R: BufRead> Iterator for ExportLines<R> {
     type Item = io::Result<String>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let mut line = Vec::new();
-        let most = MAX_ARCHIVE_LINE_BYTES as u64 + 1;
+        let most = MAX_EXPORT_LINE_BYTES as u64 + 1;
         match self.0.by_ref().take(most).read_until(b'\n', &mut line) {
             Ok(0) => return None,
             Ok(_) => {}
@@ -86,7 +84,7 @@ impl<R: BufRead> Iterator for ArchiveLines<R> {
         let refused = |reason: String| Some(Err(io::Error::new(io::ErrorKind::InvalidData, reason)));
         if line.pop_if(|last| *last == b'\n').is_none() {
             return refused(format!(
-                "no newline within {MAX_ARCHIVE_LINE_BYTES} bytes: the file is truncated or is not an archive"
+                "no newline within {MAX_EXPORT_LINE_BYTES} bytes: the file is truncated or is not an export"
             ));
         }
         match String::from_utf8(line) {
@@ -123,14 +121,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn archive_lines_split_only_on_newline() {
-        let lines = |file: &'static str| ArchiveLines(file.as_bytes()).collect::<Vec<_>>();
+    fn lines_split_only_on_newline() {
+        let lines = |file: &'static str| ExportLines(file.as_bytes()).collect::<Vec<_>>();
         let texts: Vec<_> = lines("a\r\n\nb\n").into_iter().map(Result::unwrap).collect();
         assert_eq!(texts, ["a\r", "", "b"]);
         assert!(lines("").is_empty());
         let cut = lines("a\nb");
         assert!(cut[0].is_ok() && cut[1].as_ref().is_err_and(|error| error.to_string().contains("truncated")));
-        let foreign: Vec<_> = ArchiveLines(&b"\xff\n"[..]).collect();
+        let foreign: Vec<_> = ExportLines(&b"\xff\n"[..]).collect();
         assert!(foreign[0].is_err());
     }
 }

@@ -1,10 +1,10 @@
-//! Archive tests: an import reproduces the exporting node's ledger and rejects anything uncertified.
+//! Export tests: an import reproduces the exporting node's state and rejects anything uncertified.
 #![allow(unreachable_pub)]
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use mesh30k_chain_core::{ArchiveError, FinalBlock, History, LedgerStore, StoredBlock};
+use mesh30k_chain_core::{ExportError, FinalBlock, LedgerStore, StoredBlock};
 use mesh30k_consensus::app::LogPosition;
 use mesh30k_consensus::finality::snapshot::Assembler;
 use mesh30k_consensus::storage::{FlushMode, KvStore as _, MemDisk, ScanLimit, Table};
@@ -150,44 +150,40 @@ pub fn sign(genesis: &Genesis, from: u8, nonce: u64, op: Operation) -> SignedTra
     Transaction::new(&genesis.context(), account(from), nonce, valid_until, Uftns::ftns(1), op).sign(&[&key(from)])
 }
 
-fn archived(store: &LedgerStore) -> Vec<String> {
-    written(store, History::Kept)
-}
-
-fn written(store: &LedgerStore, history: History) -> Vec<String> {
+fn exported(store: &LedgerStore) -> Vec<String> {
     let mut lines = Vec::new();
-    store.archive(history, |line| lines.push(line)).unwrap();
+    store.export_state(|line| lines.push(line)).unwrap();
     lines
 }
 
-fn read(store: &LedgerStore, genesis: &Genesis, lines: &[String]) -> Result<Height, ArchiveError> {
-    store.read_archive(genesis, lines.iter().map(Ok)).map(|tip| tip.height)
+fn read(store: &LedgerStore, genesis: &Genesis, lines: &[String]) -> Result<Height, ExportError> {
+    store.import_state(genesis, lines.iter().map(Ok)).map(|tip| tip.height)
 }
 
 #[test]
 fn imported_state_continues_like_original() {
-    let genesis = genesis("archive");
+    let genesis = genesis("export");
     let old = newcomer(&genesis);
-    assert!(matches!(old.archive(History::Kept, drop), Err(ArchiveError::NothingFinal)));
+    assert!(matches!(old.export_state(drop), Err(ExportError::NothingFinal)));
     for _ in 0..5 {
         step(&old, &genesis);
     }
-    let lines = written(&old, History::StateOnly);
+    let lines = exported(&old);
     let new = newcomer(&genesis);
     assert_eq!(read(&new, &genesis, &lines).unwrap(), Height(5));
-    assert!(matches!(new.archive(History::StateOnly, drop), Err(ArchiveError::NoProof(Height(5)))));
-    assert_eq!((new.final_tip().unwrap(), archived_state(&new)), (old.final_tip().unwrap(), archived_state(&old)));
+    assert!(matches!(new.export_state(drop), Err(ExportError::NoProof(Height(5)))));
+    assert_eq!((new.final_tip().unwrap(), records(&new)), (old.final_tip().unwrap(), records(&old)));
     for store in [&old, &new] {
         step(store, &genesis);
     }
     assert_eq!(query::tip(&new).unwrap(), query::tip(&old).unwrap());
-    assert!(matches!(read(&new, &genesis, &lines), Err(ArchiveError::NotNew(Height(6)))));
+    assert!(matches!(read(&new, &genesis, &lines), Err(ExportError::NotNew(Height(6)))));
 }
 
 /// Reading a snapshot does not block commits, and commits do not change the snapshot.
 #[test]
 fn snapshot_is_isolated_from_new_blocks() {
-    let genesis = genesis("archive");
+    let genesis = genesis("export");
     let old = newcomer(&genesis);
     let new = newcomer(&genesis);
     old.with_snapshot(genesis.context(), |view| assert!(view.is_none(), "the genesis needs none")).unwrap();
@@ -216,9 +212,9 @@ fn snapshot_is_isolated_from_new_blocks() {
     assert_eq!(query::tip(&old).unwrap().height, Height(5));
 }
 
-/// Exports the state without an archive header. The header needs the last block, which is not stored after a state-only
+/// Exports the state without an export header. The header needs the last block, which is not stored after an
 /// import.
-fn archived_state(store: &LedgerStore) -> Vec<String> {
+fn records(store: &LedgerStore) -> Vec<String> {
     let mut lines = Vec::new();
     mesh30k_ledger::export::export(store, |line| lines.push(line)).unwrap();
     lines
@@ -226,7 +222,7 @@ fn archived_state(store: &LedgerStore) -> Vec<String> {
 
 /// Returns a genesis with a second validator, which a restart can remove.
 fn two_validators() -> Genesis {
-    let mut genesis = genesis("archive");
+    let mut genesis = genesis("export");
     let first = genesis.nodes[0].registration.clone();
     let registration =
         NodeRegistration { transport_key: vec![2; 38], host_key: key(8).public(), store_id: Hash::of(b"2"), ..first };
@@ -271,120 +267,76 @@ fn recovered(genesis: &Genesis) -> LedgerStore {
     store
 }
 
-fn journal(store: &LedgerStore, genesis: &Genesis) -> Result<Vec<String>, ArchiveError> {
+fn journal(store: &LedgerStore, genesis: &Genesis) -> Result<Vec<String>, ExportError> {
     let mut entries = Vec::new();
     store.journal(genesis.initial_changes().unwrap(), |entry| entries.push(entry))?;
     Ok(entries)
 }
 
 #[test]
-fn archive_and_journal_include_restart() {
+fn export_and_journal_include_restart() {
     let genesis = two_validators();
     let old = recovered(&genesis);
-    let lines = archived(&old);
+    let lines = exported(&old);
     let new = newcomer(&genesis);
     let without =
         lines[0].split(",\"validator_set_changes\"").next().unwrap().to_owned() + ",\"validator_set_changes\":[]}";
     let unled: Vec<String> = std::iter::once(without).chain(lines[1..].iter().cloned()).collect();
-    assert!(matches!(read(&new, &genesis, &unled), Err(ArchiveError::NotFinal(_))));
+    assert!(matches!(read(&new, &genesis, &unled), Err(ExportError::NotFinal(_))));
     assert_eq!(read(&new, &genesis, &lines).unwrap(), Height(5));
     assert_eq!(new.validator_set_changes().unwrap(), old.validator_set_changes().unwrap());
-    assert_eq!(archived(&new), lines);
+    assert_eq!(records(&new), records(&old));
     let entries = journal(&old, &genesis).unwrap();
     assert_eq!(entries.len(), 6, "the opening and five blocks");
-    assert_eq!(journal(&new, &genesis).unwrap(), entries);
 }
 
 /// No certificate covers the state until the next block.
 #[test]
 fn export_fails_directly_after_restart() {
-    for genesis in [two_validators(), genesis("archive")] {
+    for genesis in [two_validators(), genesis("export")] {
         let store = newcomer(&genesis);
         for _ in 0..3 {
             step(&store, &genesis);
         }
         store.apply_set_change(&ordered(&store, &genesis)).unwrap();
-        assert!(matches!(store.archive(History::Kept, drop), Err(ArchiveError::JustRestarted(Height(3)))));
+        assert!(matches!(store.export_state(drop), Err(ExportError::JustRestarted(Height(3)))));
         step(&store, &genesis);
         let new = newcomer(&genesis);
-        let lines = archived(&store);
+        let lines = exported(&store);
         assert_eq!(read(&new, &genesis, &lines).unwrap(), Height(4));
-        assert_eq!(archived(&new), lines);
+        assert_eq!(records(&new), records(&store));
     }
 }
 
-/// A node that imported only the state has no earlier blocks. Its own archive starts at a later block, which the header
-/// records.
 #[test]
-fn partial_history_round_trips() {
-    let genesis = genesis("archive");
+fn imported_node_can_export_after_new_blocks() {
+    let genesis = genesis("export");
     let old = newcomer(&genesis);
     for _ in 0..4 {
         step(&old, &genesis);
     }
     let late = newcomer(&genesis);
-    read(&late, &genesis, &written(&old, History::StateOnly)).unwrap();
+    read(&late, &genesis, &exported(&old)).unwrap();
     for _ in 0..3 {
         step(&late, &genesis);
     }
-    let mut lines = Vec::new();
-    let held = late.archive(History::Kept, |line| lines.push(line)).unwrap();
-    assert_eq!((held.first, held.last), (Some(Height(5)), Height(7)));
-    assert!(lines[0].contains("\"first_block\":5,"), "{}", lines[0]);
+    let lines = exported(&late);
     let new = newcomer(&genesis);
     assert_eq!(read(&new, &genesis, &lines).unwrap(), Height(7));
-    assert_eq!(archived(&new), lines);
-    assert!(new.block(Height(4)).unwrap().is_none() && new.block(Height(5)).unwrap().is_some());
-    assert!(matches!(journal(&new, &genesis), Err(ArchiveError::NoBlock(Height(1)))));
-    assert!(matches!(read(&newcomer(&genesis), &genesis, &lines[..1]), Err(ArchiveError::Truncated(1))));
-}
-
-#[test]
-fn block_lines_are_readable_json() {
-    let genesis = genesis("archive");
-    let old = newcomer(&genesis);
-    step(&old, &genesis);
-    let lines = archived(&old);
-    let line: serde_json::Value = serde_json::from_str(&lines[1]).unwrap();
-    let done = &line["record"]["transactions"][0];
-    let place = old.transaction(&done["id"].as_str().unwrap().parse().unwrap()).unwrap();
-    assert_eq!((line["block"].as_u64(), place), (Some(1), Some((Height(1), 0))));
-    assert_eq!(done["transaction"]["tx"]["op"]["transfer"]["amount"], 500);
-    assert_eq!(done["outcome"]["executed"]["effect"]["transferred"]["amount"], 500);
+    assert_eq!(records(&new), records(&late));
+    assert!(matches!(read(&newcomer(&genesis), &genesis, &lines[..1]), Err(ExportError::Truncated)));
 }
 
 /// The state root does not cover the MMR peaks. The certificate covers them through a separate root.
 #[test]
 fn block_mmr_peaks_are_verified() {
-    let genesis = genesis("archive");
-    let mut other = archived(&recovered(&genesis));
+    let genesis = genesis("export");
+    let mut other = exported(&recovered(&genesis));
     let at = other.iter().position(|line| line.starts_with("{\"key\":\"6d70\",\"bytes\"")).unwrap();
     let end = other[at].len() - 3;
     let digit = if &other[at][end..=end] == "0" { "1" } else { "0" };
     other[at].replace_range(end..=end, digit);
-    assert!(matches!(read(&newcomer(&genesis), &genesis, &other), Err(ArchiveError::NotCertified("block MMR root"))));
-}
-
-/// An import interrupted by a crash is rolled back at the next start or by the next import.
-#[test]
-fn interrupted_import_is_rolled_back() {
-    let genesis = genesis("archive");
-    let lines = archived(&recovered(&genesis));
-    for cut in 1..lines.len() {
-        let disk = MemDisk::new(FlushMode::Immediate);
-        let store = LedgerStore::new(Arc::new(disk.open()));
-        store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
-        let before = whole(&disk);
-        // Simulate a crash by panicking in the line iterator.
-        let dying = lines[..cut].iter().map(Ok).chain(std::iter::once_with(|| panic!("the process ends")));
-        let died = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| store.read_archive(&genesis, dying)));
-        assert!(died.is_err() && whole(&disk) != before, "cut after line {cut}");
-        let again = LedgerStore::new(Arc::new(disk.open()));
-        assert!(again.roll_back_import().unwrap() && !again.roll_back_import().unwrap());
-        assert_eq!(whole(&disk), before, "cut after line {cut}");
-        assert_eq!(read(&again, &genesis, &lines).unwrap(), Height(5));
-        assert_eq!(archived(&again), lines);
-    }
+    assert!(matches!(read(&newcomer(&genesis), &genesis, &other), Err(ExportError::NotCertified("block MMR root"))));
 }
 
 /// Returns the contents of all tables on a disk.
@@ -395,51 +347,51 @@ pub fn whole(disk: &MemDisk) -> Vec<Vec<(Vec<u8>, Vec<u8>)>> {
 }
 
 #[test]
-fn uncertified_archive_is_rejected_without_changes() {
-    let genesis = genesis("archive");
+fn uncertified_export_is_rejected_without_changes() {
+    let genesis = genesis("export");
     let old = newcomer(&genesis);
     step(&old, &genesis);
-    let earlier = written(&old, History::StateOnly);
+    let earlier = exported(&old);
     step(&old, &genesis);
-    let lines = written(&old, History::StateOnly);
+    let lines = exported(&old);
     let new = newcomer(&genesis);
-    let before = archived_state(&new);
+    let before = records(&new);
     let with = |changed: &dyn Fn(&mut Vec<String>)| {
         let mut other = lines.clone();
         changed(&mut other);
         let refused = read(&new, &genesis, &other).unwrap_err();
-        assert_eq!((archived_state(&new), new.final_tip().unwrap()), (before.clone(), None), "{refused}");
+        assert_eq!((records(&new), new.final_tip().unwrap()), (before.clone(), None), "{refused}");
         refused
     };
-    assert!(matches!(with(&|lines| lines[0] = "{}".to_owned()), ArchiveError::Head(_)));
-    let newer = r#"{"format":"mesh30k ledger archive v9","shards":2}"#;
-    assert!(matches!(with(&|lines| lines[0] = newer.to_owned()), ArchiveError::Format(_)));
-    assert!(matches!(with(&|lines| drop(lines.pop())), ArchiveError::Import(ImportError::Root { .. })));
-    assert!(matches!(with(&|lines| lines[0] = earlier[0].clone()), ArchiveError::NotCertified(_)));
+    assert!(matches!(with(&|lines| lines[0] = "{}".to_owned()), ExportError::Head(_)));
+    let newer = r#"{"format":"mesh30k certified state v9","shards":2}"#;
+    assert!(matches!(with(&|lines| lines[0] = newer.to_owned()), ExportError::Format(_)));
+    assert!(matches!(with(&|lines| drop(lines.pop())), ExportError::Import(ImportError::Root { .. })));
+    assert!(matches!(with(&|lines| lines[0] = earlier[0].clone()), ExportError::NotCertified(_)));
     let forged = |lines: &mut Vec<String>| lines[0] = lines[0].replacen("\"time\":", "\"time\":1", 1);
-    assert!(matches!(with(&forged), ArchiveError::NotFinal(_)));
+    assert!(matches!(with(&forged), ExportError::NotFinal(_)));
     let another = self::genesis("another");
     let other = newcomer(&another);
-    assert!(matches!(read(&other, &another, &lines), Err(ArchiveError::OtherChain { .. })));
+    assert!(matches!(read(&other, &another, &lines), Err(ExportError::OtherChain { .. })));
 }
 
 #[test]
 fn journal_needs_and_lists_every_block() {
-    let genesis = genesis("archive");
+    let genesis = genesis("export");
     let old = newcomer(&genesis);
     for _ in 0..4 {
         step(&old, &genesis);
     }
     assert_eq!(journal(&old, &genesis).unwrap().len(), 5, "the opening and four blocks");
     let new = newcomer(&genesis);
-    read(&new, &genesis, &written(&old, History::StateOnly)).unwrap();
-    assert!(matches!(journal(&new, &genesis), Err(ArchiveError::NoBlock(Height(1)))));
+    read(&new, &genesis, &exported(&old)).unwrap();
+    assert!(matches!(journal(&new, &genesis), Err(ExportError::NoBlock(Height(1)))));
 }
 
-/// The archive of a chain that includes a restart.
+/// The export of a chain that includes a restart.
 static FILE: LazyLock<(Genesis, Vec<String>)> = LazyLock::new(|| {
-    let genesis = genesis("archive");
-    let lines = archived(&recovered(&genesis));
+    let genesis = genesis("export");
+    let lines = exported(&recovered(&genesis));
     (genesis, lines)
 });
 
@@ -457,7 +409,7 @@ fn refuse(lines: &[String]) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    /// Changing any single byte invalidates the archive.
+    /// Changing any single byte invalidates the export.
     #[test]
     fn changed_byte_is_rejected(which in any::<Index>(), at in any::<Index>(), byte in 1_u8..127) {
         let mut lines = FILE.1.clone();
@@ -470,7 +422,7 @@ proptest! {
         refuse(&lines)?;
     }
 
-    /// Removing, duplicating, swapping or padding any line invalidates the archive, as does truncating it.
+    /// Removing, duplicating, swapping or padding any line invalidates the export, as does truncating it.
     #[test]
     fn edited_line_sequence_is_rejected(which in any::<Index>(), to in any::<Index>(), way in 0..5) {
         let mut lines = FILE.1.clone();
