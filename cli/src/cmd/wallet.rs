@@ -7,7 +7,6 @@ mod proof;
 mod rewards;
 mod schedule;
 mod stake;
-mod timestamp;
 mod tx;
 
 use std::path::PathBuf;
@@ -86,12 +85,6 @@ pub(crate) enum Wallet {
     /// Show, sign and submit transaction files (offline and multisig).
     #[command(subcommand)]
     Tx(tx::Tx),
-    /// Timestamp a file by recording its hash on the ledger, or check such a timestamp.
-    #[command(
-        after_help = "Examples:\n  mesh30k wallet timestamp report.pdf --key alice\n  mesh30k wallet timestamp --check report.pdf\n  \
-                      mesh30k wallet timestamp --check report.pdf --genesis genesis.json"
-    )]
-    Timestamp(timestamp::TimestampArgs),
     /// Fetch a proof of an account's balance, or of its non-existence, at the latest final block.
     #[command(after_help = "Example: mesh30k wallet prove alice --out proof.json")]
     Prove(proof::ProofRequest),
@@ -145,7 +138,6 @@ impl Wallet {
             Self::Schedule(command) => command.run(session),
             Self::Stake(command) => command.run(session),
             Self::Tx(command) => command.run(session),
-            Self::Timestamp(args) => timestamp::anchor(session, &args),
             Self::Prove(request) => request.run(session),
             Self::Verify { file, genesis } => proof::verify(&file, &genesis),
         }

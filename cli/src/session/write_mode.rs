@@ -15,7 +15,7 @@ const WRITES: [(&str, &str); 12] = [
     ("", "freeze thaw"),
     ("task escrow", "cancel"),
     ("mesh member", "remove"),
-    ("wallet", "send faucet timestamp"),
+    ("wallet", "send faucet"),
     ("wallet schedule", "cancel"),
     ("wallet stake", "add withdraw prove"),
     ("market", "offer buy rate withdraw"),

@@ -229,7 +229,7 @@ impl ProvenBlock {
 }
 
 /// Reads and parses a JSON file.
-pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {
+fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {
     parse(path, &read_text(path, FILE_BYTES_MAX)?)
 }
 

@@ -1,7 +1,6 @@
-//! Account key rotation, including recovery from interruptions, and file timestamps.
+//! Account key rotation, including recovery from interruptions.
 
 use std::fs;
-use std::path::Path;
 
 use mesh30k_keys::keystore::{KeyName, Keystore, Passphrase};
 use mesh30k_ledger::key_policy::KeyPolicy;
@@ -76,33 +75,4 @@ pub(crate) fn interrupted_rotation_resumes(shell: &Shell, mesh: &TestMesh) {
     assert_eq!((public(&done), &done["height"]), (hex::encode(told), &Value::Null), "the rotation is submitted once");
     json(shell, &["wallet", "send", "1", "alice", "--key", "bob"]);
     assert_eq!(store.list().unwrap().iter().filter(|entry| entry.name.as_str().starts_with("bob")).count(), 3);
-}
-
-/// Checks that a timestamp proof verifies offline, and only for the unchanged file.
-pub(crate) fn file_timestamp_verifies(shell: &Shell, home: &Path, mesh: &TestMesh) {
-    let file = home.join("report.txt");
-    let genesis = mesh.layout().genesis_file();
-    let path = file.to_str().unwrap();
-    fs::write(&file, "The mesh was ready at T.").unwrap();
-    let check = ["wallet", "timestamp", "--check", path];
-    refused(&shell.run(&check), 1, "report.txt.anchor.json");
-    let done = shown(shell, &["wallet", "timestamp", path, "--key", "alice"]);
-    assert!(done.contains("final in block") && done.contains("report.txt.anchor.json"), "{done}");
-    assert!(shown(shell, &check).contains("report.txt is unchanged since 20"));
-    refused(&shell.run(&["wallet", "timestamp", path, "--key", "alice"]), 2, "already exists");
-    // This shell has no node configured, so verification is offline.
-    let alone = Shell::new(home);
-    let offline = [&check[..], &["--genesis", genesis.to_str().unwrap()]].concat();
-    let proven = json(&alone, &offline);
-    assert_eq!(proven["account"], json(shell, &["wallet", "key", "show", "alice"])["account"], "{proven}");
-    fs::write(&file, "The mesh was ready at T!").unwrap();
-    refused(&alone.run(&offline), 4, "the file was changed");
-    // The receipt of an unrelated transaction is not a proof for the file.
-    let sent = json(shell, &["wallet", "send", "1", "bob", "--key", "alice"]);
-    let receipt = shell.run(&["wallet", "receipt", sent["id"].as_str().unwrap()]).stdout;
-    let proof = home.join("other.json");
-    fs::write(&proof, receipt).unwrap();
-    let other = [&offline[..], &["--proof-file", proof.to_str().unwrap()]].concat();
-    refused(&alone.run(&other), 4, "the receipt is not a file timestamp");
-    assert_eq!(shell.run(&["wallet", "timestamp", path]).code, Some(2), "neither a key nor --check");
 }

@@ -1,5 +1,4 @@
-//! Account commands against a small mesh: batch and scheduled payments, stake, key rotation, file
-//! timestamps and proposals.
+//! Account commands against a small mesh: batch and scheduled payments, stake, key rotation and proposals.
 
 mod hosts;
 mod keys;
@@ -58,7 +57,6 @@ fn account_commands_work_end_to_end() {
     stake::starts_empty(&shell);
     let open = proposals::open(&shell);
     payments::batch_is_atomic(&shell, home.path());
-    keys::file_timestamp_verifies(&shell, home.path(), &mesh);
     // Wait until all proposals are executed. Otherwise a deposit refund could change a balance during the later checks.
     proposals::wait_executed(&shell, &open);
     payments::schedule_and_cancel(&shell);
