@@ -24,12 +24,13 @@ pub enum DueEvent {
     },
     /// A freeze ended.
     FreezeEnded { scope: Scope },
-    /// A scheduled payment was made.
-    SchedulePaid {
-        schedule: Hash,
+    /// A treasury stream paid an instalment.
+    InstalmentPaid {
+        /// The proposal that started the stream.
+        proposal: ProposalId,
         to: AccountId,
         amount: Uftns,
-        /// Number of payments remaining.
+        /// Number of instalments remaining.
         left: u32,
     },
     /// A dividend quarter ended.

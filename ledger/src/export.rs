@@ -23,11 +23,11 @@ use crate::features::governance::count::Count;
 use crate::features::governance::delegation::Delegations;
 use crate::features::governance::emergency::Suspension;
 use crate::features::governance::kinds::treasury::Spending;
+use crate::features::governance::streams::StreamRecord;
 use crate::features::governance::{Constitution, Finding, Proposal, TermRecord, VoteRecord};
 use crate::features::grants::{GrantPeriod, GrantRecord};
 use crate::features::market::{Listing, Purchase};
 use crate::features::members::{InvitationRecord, MemberRecord, Usage};
-use crate::features::payments::ScheduleRecord;
 use crate::features::policy::Denial;
 use crate::features::staking::{BondRecord, JailRecord};
 use crate::features::topology::{
@@ -260,7 +260,7 @@ forms! {
     keyspace::BASE_FEE => "base_fee": BaseFee,
     StateExcess::KEY => "state_excess": StateExcess,
     keyspace::LEAP_TOTAL => "leap_total": LeapTotal,
-    ScheduleRecord::PREFIX => "schedule": ScheduleRecord,
+    StreamRecord::PREFIX => "stream": StreamRecord,
     MandateRecord::PREFIX => "mandate": MandateRecord,
     mandate_record::CLOSED_DAY_PREFIX => "closed_mandate_day": (),
     SectorAttestationRecord::PREFIX => "anchor": SectorAttestationRecord,

@@ -4,9 +4,9 @@ use crate::features::awards::Award;
 use crate::features::carbon::{CreditRecord, CreditTotals};
 use crate::features::dividends::DividendRecord;
 use crate::features::escrow::{Escrow, EscrowStatus, LockedPayment};
+use crate::features::governance::streams::StreamRecord;
 use crate::features::governance::{Proposal, ProposalStatus};
 use crate::features::grants::GrantRecord;
-use crate::features::payments::ScheduleRecord;
 use crate::features::staking::BondRecord;
 use crate::query;
 use crate::records::{Account, Totals};
@@ -187,7 +187,7 @@ const HOLDERS: &[&[u8]] = &[
     &[keyspace::ESCROWS],
     LockedPayment::PREFIX,
     Proposal::PREFIX,
-    ScheduleRecord::PREFIX,
+    StreamRecord::PREFIX,
     Award::PREFIX,
     DividendRecord::PREFIX,
     GrantRecord::PREFIX,
@@ -208,9 +208,9 @@ fn held(key: &[u8], value: &[u8]) -> Result<Amounts, StateError> {
     if key.starts_with(LockedPayment::PREFIX) {
         return Ok(locked(decode_record::<LockedPayment>(key, value)?.locked().0));
     }
-    if key.starts_with(ScheduleRecord::PREFIX) {
-        let schedule: ScheduleRecord = decode_record(key, value)?;
-        return Ok(locked(schedule.locked().0));
+    if key.starts_with(StreamRecord::PREFIX) {
+        let stream: StreamRecord = decode_record(key, value)?;
+        return Ok(locked(stream.locked().0));
     }
     if key.starts_with(DividendRecord::PREFIX) {
         return Ok([0, 0, 0, 0, u128::from(decode_record::<DividendRecord>(key, value)?.left.0)]);
@@ -232,7 +232,7 @@ mod tests {
     use super::*;
     use crate::codec::encode;
     use crate::state::MemoryState;
-    use crate::types::{AccountId, Hash, TimeMs, Uftns};
+    use crate::types::{AccountId, ProposalId, TimeMs, Uftns};
 
     fn totals(balances: u64, escrows: u64) -> Totals {
         let balances = Uftns(balances);
@@ -241,18 +241,11 @@ mod tests {
         Totals { minted, balances, escrows, ..Totals::default() }
     }
 
-    /// Returns a schedule record that locks `amount`.
+    /// Returns a stream record that locks `amount`.
     fn set_aside(amount: u64) -> (Vec<u8>, Option<Vec<u8>>) {
-        let record = ScheduleRecord {
-            from: Some(AccountId([1; 20])),
-            to: AccountId([2; 20]),
-            amount: Uftns(amount),
-            left: 1,
-            next_at: TimeMs(0),
-            every_ms: 1,
-            memo: String::new(),
-        };
-        (ScheduleRecord::key(&Hash::ZERO), Some(encode(&record)))
+        let record =
+            StreamRecord { to: AccountId([2; 20]), amount: Uftns(amount), left: 1, next_at: TimeMs(0), every_ms: 1 };
+        (StreamRecord::key(ProposalId(1)), Some(encode(&record)))
     }
 
     #[test]

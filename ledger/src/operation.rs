@@ -79,8 +79,6 @@ macro_rules! operations {
 operations! {
     payments::transfer::Transfer(_), "transfer", 5 => Transferred;
     payments::transfer::BatchTransfer(batch), "batch transfer", (batch.transfers.len() as u64).saturating_mul(3);
-    payments::schedule::Schedule(schedule), "schedule", schedule.weight() => Scheduled { schedule };
-    payments::schedule::Unschedule(_), "unschedule", 5 => Unscheduled;
     faucet::claim::ClaimFaucet(_), "claim faucet", 10 => FaucetClaimed;
 
     escrow::open::EscrowOpen(open), "escrow open", open.mandate.as_ref().map_or(0, escrow::Mandate::weight).saturating_add(10) => EscrowOpened { escrow };
@@ -151,12 +149,12 @@ impl Operation {
     }
 
     /// Returns whether the operation is allowed during a global freeze. Only governance operations, version signals,
-    /// evidence of equivocation, the cancellation of scheduled payments, reports of lost sectors, address changes,
-    /// validator changes, freezes, thaws and the membership operations of a private mesh are allowed.
+    /// evidence of equivocation, reports of lost sectors, address changes, validator changes, freezes, thaws and the
+    /// membership operations of a private mesh are allowed.
     #[must_use]
     pub const fn passes_global_freeze(&self) -> bool {
         matches!(self, Self::Propose(_) | Self::Vote(_) | Self::SignalVersion(_) | Self::Freeze(_) | Self::Thaw(_))
-            || matches!(self, Self::ReportCanary(_) | Self::ProveEquivocation(_) | Self::Unschedule(_))
+            || matches!(self, Self::ReportCanary(_) | Self::ProveEquivocation(_))
             || matches!(self, Self::WithdrawProposal(_) | Self::DelegateVotes(_) | Self::AttachFinding(_))
             || matches!(self, Self::ReportLostSector(_) | Self::ChangeAddresses(_))
             || matches!(self, Self::CancelProposal(_) | Self::EnactProposal(_))

@@ -45,7 +45,6 @@ use crate::features::dividends::DividendRecord;
 use crate::features::escrow::{Escrow, MandateRecord};
 use crate::features::governance::{ElectedRole, Office, Proposal, TermRecord, VoteRecord};
 use crate::features::market::{Listing, Purchase};
-use crate::features::payments::ScheduleRecord;
 use crate::features::staking::slash::offence_key;
 use crate::features::staking::{BondRecord, JailRecord};
 use crate::features::topology::{AgentRecord, ClusterRecord, NodeRecord, SectorAttestationRecord, SectorRecord, index};
@@ -212,8 +211,6 @@ lookups! {
     anchor(period: u64, sector: SectorId) -> SectorAttestationRecord = SectorAttestationRecord::key(period, sector);
     /// Looks up the dividend of a past quarter.
     dividend(quarter: u32) -> DividendRecord = DividendRecord::key(quarter);
-    /// Looks up a payment schedule.
-    schedule(id: &Hash) -> ScheduleRecord = ScheduleRecord::key(id);
     /// Looks up an account's stake.
     bond(id: &AccountId) -> BondRecord = BondRecord::key(id);
     /// Looks up an account's current or past jail term.
@@ -300,14 +297,6 @@ pub fn next_nonce(state: State<'_>, id: &AccountId) -> Answer<u64> {
 /// Fails if the state cannot be read.
 pub fn bonds(state: State<'_>, from: &AccountId, limit: usize) -> Answer<Vec<(AccountId, BondRecord)>> {
     owned(state, BondRecord::PREFIX, &BondRecord::key(from), limit)
-}
-
-/// Returns up to `limit` payment schedules ordered by id, starting at `from`.
-///
-/// # Errors
-/// Fails if the state cannot be read.
-pub fn schedules(state: State<'_>, from: &Hash, limit: usize) -> Answer<Vec<(Hash, ScheduleRecord)>> {
-    named(state, ScheduleRecord::PREFIX, &ScheduleRecord::key(from), limit)
 }
 
 /// Returns all nodes, ordered by id.

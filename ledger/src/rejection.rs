@@ -368,9 +368,6 @@ rejections! {
         103 "treasury_limit" TreasuryLimit { needed: Uftns, left: Uftns }
             => "the payment is {needed}, but only {left} of the quarterly limit is left; \
                 propose it again, and it will open on the constitutional track";
-        /// Only a vote can stop a stream from the treasury.
-        104 "treasury_stream" TreasuryStream
-            => "the treasury pays this schedule; to stop it, run `mesh30k gov propose revert` on its proposal";
         /// An election or an emergency act cannot be withdrawn.
         105 "not_withdrawable" NotWithdrawable(proposal: ProposalId)
             => "proposal {proposal} is an election or an emergency act, so it cannot be withdrawn; vote on it instead";

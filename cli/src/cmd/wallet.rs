@@ -5,7 +5,6 @@ mod faucet;
 mod key;
 mod proof;
 mod rewards;
-mod schedule;
 mod stake;
 mod tx;
 
@@ -41,10 +40,8 @@ pub(crate) enum Wallet {
         #[arg(default_value = NODE_KEY)]
         account: String,
     },
-    /// Pay someone now, later or in a batch, and wait until the transaction is final.
+    /// Pay one account or a batch of accounts, and wait until the transaction is final.
     #[command(after_help = "Examples:\n  mesh30k wallet send 12.5 bob --memo lunch\n  \
-                            mesh30k wallet send 12.5 bob --key alice --at 2026-12-01T08:00Z\n  \
-                            mesh30k wallet send 100 bob --key alice --at +1h --every 4w --times 12 --memo rent\n  \
                             mesh30k wallet send --batch wages.csv --key alice --dry-run")]
     Send(SendArgs),
     /// List an account's recent transactions.
@@ -76,9 +73,6 @@ pub(crate) enum Wallet {
     /// Create, list and rotate signing keys.
     #[command(subcommand)]
     Key(key::Key),
-    /// List or cancel scheduled payments.
-    #[command(subcommand)]
-    Schedule(schedule::Schedule),
     /// Manage stake and slashing.
     #[command(subcommand)]
     Stake(stake::Stake),
@@ -109,7 +103,7 @@ pub(crate) struct SendArgs {
     to: Option<String>,
     /// Send up to 1,000 payments from this file in one atomic transaction: a spreadsheet export of `ACCOUNT,AMOUNT`
     /// rows, or JSON lines such as {"to":"ACCOUNT","amount":"12.5"}.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["amount", "to", "memo", "at", "every", "times"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["amount", "to", "memo"])]
     batch: Option<PathBuf>,
     /// Key that signs and pays.
     #[arg(long, default_value = NODE_KEY)]
@@ -117,8 +111,6 @@ pub(crate) struct SendArgs {
     /// Memo of at most 128 bytes.
     #[arg(long, default_value = "")]
     memo: String,
-    #[command(flatten)]
-    timing: schedule::Timing,
 }
 
 impl Wallet {
@@ -135,7 +127,6 @@ impl Wallet {
             }
             Self::Faucet(command) => command.run(session),
             Self::Key(command) => command.run(session),
-            Self::Schedule(command) => command.run(session),
             Self::Stake(command) => command.run(session),
             Self::Tx(command) => command.run(session),
             Self::Prove(request) => request.run(session),
@@ -146,18 +137,14 @@ impl Wallet {
 
 impl SendArgs {
     fn run(self, session: &Session) -> Result<Output> {
-        let Self { amount, to, batch, key, memo, timing } = self;
+        let Self { amount, to, batch, key, memo } = self;
         if let Some(file) = batch {
             return batch::pay(session, &file, &key);
         }
         let Some((amount, to)) = amount.zip(to) else {
             bail!(UsageError("give an amount and a recipient, or --batch".into()));
         };
-        let order = schedule::PaymentSpec { from: &key, to: session.account(&to)?, amount, memo };
-        match timing.at() {
-            Some(at) => schedule::set(session, order, at, &timing),
-            None => send(session, order),
-        }
+        send(session, &key, Transfer { to: session.account(&to)?, amount, memo })
     }
 }
 
@@ -181,9 +168,9 @@ fn balance(session: &Session, account: &str) -> Result<Output> {
     Ok(out)
 }
 
-fn send(session: &Session, order: schedule::PaymentSpec<'_>) -> Result<Output> {
-    let schedule::PaymentSpec { from, to, amount, memo } = order;
-    let Some(row) = session.submit(from, Operation::Transfer(Transfer { to, amount, memo }))? else {
+fn send(session: &Session, key: &str, transfer: Transfer) -> Result<Output> {
+    let Transfer { to, amount, .. } = transfer;
+    let Some(row) = session.submit(key, Operation::Transfer(transfer))? else {
         return Ok(Output::empty());
     };
     let mut out = Output::new(&row);

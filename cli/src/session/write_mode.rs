@@ -11,12 +11,11 @@ use mesh30k_client::transaction_file::{DraftOptions, VALIDITY_MAX_MS};
 use crate::when::{MINUTE_MS, Span};
 
 /// The commands that have both options, as subcommand names under a common parent.
-const WRITES: [(&str, &str); 12] = [
+const WRITES: [(&str, &str); 11] = [
     ("", "freeze thaw"),
     ("task escrow", "cancel"),
     ("mesh member", "remove"),
     ("wallet", "send faucet"),
-    ("wallet schedule", "cancel"),
     ("wallet stake", "add withdraw prove"),
     ("market", "offer buy rate withdraw"),
     ("market carbon", "retire send declare"),

@@ -153,8 +153,6 @@ pub(super) static SCRIPT: LazyLock<Vec<Scene>> = LazyLock::new(|| {
     let flood = json!({"signal_emergency": {"region": "DE", "kind": "flood", "until": 3 * DAY_MS}});
     let attest = json!({"attest": {"account": "@alice", "what": {"purpose": "climate-science"}}});
     let endorse = json!({"endorse_award": {"to": "@seller", "amount": 50 * FTNS, "kind": "data", "evidence": "$data"}});
-    let wages =
-        json!({"to": "@seller", "amount": FTNS, "times": 3, "first_at": DAY_MS, "every_ms": DAY_MS, "memo": ""});
     let heads = json!({"registry_root": "$root", "conflicts_head": "$root"});
     let anchor = json!({"attest_sector": {"sector": 0, "period": 0, "heads": heads, "away": []}});
     let opening = [
@@ -169,7 +167,6 @@ pub(super) static SCRIPT: LazyLock<Vec<Scene>> = LazyLock::new(|| {
         // The coalition may work for the first escrow, and order work from `@host` with the second.
         open(CUSTOMER, "$wanted", None),
         open("@grey", "$order", None),
-        step("@alice", "$wages", json!({"schedule": wages})),
         open("@alice", "$task", None),
         release("@alice", "$task"),
     ];

@@ -120,7 +120,7 @@ impl Books {
         let mut tasks = BTreeSet::new();
         for (key, bytes) in state.scan(&[keyspace::ESCROWS], &[], usize::MAX)? {
             let escrow: Escrow = decode_record(&key, &bytes)?;
-            locked.push((Some(escrow.opener), escrow.locked));
+            locked.push((escrow.opener, escrow.locked));
             let is_special = escrow.purpose != Purpose::default() && is_member(&escrow.opener);
             if is_special {
                 tasks.insert((escrow.opener, escrow.purpose));
@@ -128,10 +128,9 @@ impl Books {
         }
         let first = &Hash::ZERO;
         let all = usize::MAX;
-        locked.extend(query::schedules(state, first, all)?.iter().map(|(_, it)| (it.from, it.locked())));
         // A queued award counts as paid, because the guardian may not be watching.
-        locked.extend(query::awards(state, first, all)?.iter().map(|(_, it)| (Some(it.terms.to), it.locked())));
-        locked.retain(|(owner, _)| owner.as_ref().is_some_and(is_member));
+        locked.extend(query::awards(state, first, all)?.iter().map(|(_, it)| (it.terms.to, it.locked())));
+        locked.retain(|(owner, _)| is_member(owner));
         wealth += locked.iter().map(|(_, amount)| i128::from(amount.0)).sum::<i128>();
         let ranks = query::listings(state, first, all)?.iter().map(|(id, it)| (*id, it.rating.rank_milli())).collect();
         let mut priority_milli = 0;

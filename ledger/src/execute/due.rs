@@ -2,8 +2,7 @@
 
 use crate::features::escrow::{Escrow, close, hash_lock, mandate_record};
 use crate::features::governance::canary;
-use crate::features::governance::{elections, lifecycle};
-use crate::features::payments::schedule;
+use crate::features::governance::{elections, lifecycle, streams};
 use crate::features::staking::bond;
 use crate::features::{awards, dividends, freeze};
 use crate::outcome::DueEvent;
@@ -67,7 +66,7 @@ fn run_action(working: &mut WorkingState<'_>, due: &Due, events: &mut Vec<DueEve
         }
         Due::LockEnds(payment) => hash_lock::expire(working, payment, events),
         Due::FreezeEnds(scope) => freeze::operations::expire(working, scope, events),
-        Due::Payment(schedule) => schedule::pay_due(working, schedule, events),
+        Due::Instalment(proposal) => streams::pay_due(working, *proposal, events),
         Due::QuarterEnds => dividends::end_quarter(working, events),
         Due::AwardDeadline(id) => awards::operations::conclude(working, id, events),
         Due::MandateExpires(mandate) => mandate_record::expire(working, mandate),

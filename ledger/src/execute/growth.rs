@@ -4,14 +4,14 @@
 
 use crate::features::escrow::{LockedPayment, MandateRecord};
 use crate::features::governance::Proposal;
-use crate::features::payments::ScheduleRecord;
+use crate::features::governance::streams::StreamRecord;
 use crate::features::topology::sponsorship;
 use crate::operation::Operation;
 use crate::parameters::Parameter;
-use crate::records::{Account, MAX_CHECKPOINTS};
+use crate::records::Account;
 use crate::rejection::Rejection;
 use crate::state::{ChangeSet, StateError, keyspace};
-use crate::state_fee::{ACCOUNT_BYTES, Growth, RECORD_OVERHEAD_BYTES, StateExcess, WEIGHT_ENTRY_BYTES};
+use crate::state_fee::{Growth, RECORD_OVERHEAD_BYTES, StateExcess, WEIGHT_ENTRY_BYTES};
 use crate::transaction::{SignedTransaction, Transaction};
 use crate::types::Uftns;
 use crate::working::{ExecError, WorkingState};
@@ -24,7 +24,7 @@ const TEMPORARY: [&[u8]; 8] = [
     LockedPayment::LOCKS,
     LockedPayment::TOTALS,
     MandateRecord::PREFIX,
-    ScheduleRecord::PREFIX,
+    StreamRecord::PREFIX,
     Proposal::UNSETTLED,
 ];
 
@@ -62,13 +62,14 @@ impl Quote {
         Ok(Self { fee, excess: Some(after) })
     }
 
-    /// Prices the uncommitted changes of an operation that has succeeded, and those that it causes in later blocks.
+    /// Prices the uncommitted changes of an operation that has succeeded. A scheduled action that a stranger can
+    /// cause needs no more than the overhead of the records that it replaces, so later blocks are not priced.
     pub(super) fn of_operation(working: &WorkingState<'_>, tx: &Transaction) -> Result<Self, ExecError> {
         if allowance_bytes(working).is_none() {
             return Self::of(working, tx, Growth::default());
         }
         let records = of_records(working.uncommitted_records(), |key| working.get_committed(key))?;
-        let growth = records.plus(working.uncommitted_account_growth()).plus(in_later_blocks(working, &tx.op)?);
+        let growth = records.plus(working.uncommitted_account_growth());
         let quote = Self::of(working, tx, growth)?;
         Ok(if is_exempt(&tx.op) { Self { fee: Uftns::ZERO, ..quote } } else { quote })
     }
@@ -115,15 +116,6 @@ pub(super) fn of_envelope(
         }
     }
     Ok(growth)
-}
-
-/// Returns what a schedule's payments can add to their recipient's account. Nobody could be charged for it then. Every
-/// other scheduled action that a stranger can cause needs no more than the overhead of the records that it replaces.
-fn in_later_blocks(working: &WorkingState<'_>, op: &Operation) -> Result<Growth, StateError> {
-    let Operation::Schedule(schedule) = op else { return Ok(Growth::default()) };
-    let entries = u64::from(schedule.times).min(MAX_CHECKPOINTS as u64);
-    let account_bytes = if working.peek_account(&schedule.to)?.is_none() { ACCOUNT_BYTES } else { 0 };
-    Ok(Growth::permanent(account_bytes).plus(Growth::temporary(entries.saturating_mul(WEIGHT_ENTRY_BYTES))))
 }
 
 /// Adds the changes that precede a block's transactions to the excess. Most of them are deletions, which make room.

@@ -30,9 +30,8 @@ pub use preflight::{
 use crate::block::{Block, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use crate::features::dividends::{self, DividendRecord};
 use crate::features::escrow::hash_lock;
-use crate::features::governance::{TermRecord, equal_votes, lifecycle, terms};
+use crate::features::governance::{TermRecord, equal_votes, lifecycle, streams, terms};
 use crate::features::members::{self, MemberRecord};
-use crate::features::payments::schedule;
 use crate::features::topology::{self, NodeRecord};
 use crate::features::upgrades::{self, NEWEST_VERSION, Outdated};
 use crate::features::validators::{epochs, readiness, seats};
@@ -224,7 +223,7 @@ fn begin_block(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, StateErr
         working.shift_freezes(leap)?;
         equal_votes::shift_deadlines(working, leap)?;
         terms::shift(working, leap)?;
-        schedule::shift_payments(working, leap)?;
+        streams::shift(working, leap)?;
         hash_lock::shift_deadlines(working, leap)?;
         dividends::shift_quarter(working, leap)?;
     }

@@ -6,7 +6,6 @@ use super::{Answer, State};
 use crate::features::escrow::{Escrow, LockedPayment};
 use crate::features::governance::{Proposal, VoteRecord};
 use crate::features::market::{Listing, Purchase};
-use crate::features::payments::ScheduleRecord;
 use crate::features::topology::{NodeRecord, index};
 use crate::state::{decode_record, keyspace, visit};
 use crate::types::AccountId;
@@ -18,44 +17,38 @@ pub struct CreatedRecord {
     pub creator: AccountId,
     /// The size of the record's key and value.
     pub bytes: u64,
-    /// The number of payments that later blocks will make. Only a schedule has any.
-    pub payments_left: u32,
 }
 
-/// Calls `each` with the records that a plain member can create in any number: escrows, held and scheduled payments,
+/// Calls `each` with the records that a plain member can create in any number: escrows, locked payments,
 /// listings, purchases, proposals and votes. It reads one page at a time.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn visit_created_records(state: State<'_>, mut each: impl FnMut(CreatedRecord)) -> Answer<()> {
-    let mut found = |creator: Option<AccountId>, key: &[u8], value: &[u8], payments_left: u32| -> Answer<()> {
+    let mut found = |creator: Option<AccountId>, key: &[u8], value: &[u8]| -> Answer<()> {
         if let Some(creator) = creator {
-            each(CreatedRecord { creator, bytes: key.len().saturating_add(value.len()) as u64, payments_left });
+            each(CreatedRecord { creator, bytes: key.len().saturating_add(value.len()) as u64 });
         }
         Ok(())
     };
     visit(state, &[keyspace::ESCROWS], |key, value| {
         let escrow: Escrow = decode_record(key, value)?;
-        found(Some(escrow.manager), key, value, 0)
+        found(Some(escrow.manager), key, value)
     })?;
     visit(state, LockedPayment::PREFIX, |key, value| {
         let payment: LockedPayment = decode_record(key, value)?;
-        found(super::escrow(state, &payment.escrow)?.map(|escrow| escrow.manager), key, value, 0)
-    })?;
-    visit(state, ScheduleRecord::PREFIX, |key, value| {
-        let schedule: ScheduleRecord = decode_record(key, value)?;
-        found(schedule.from, key, value, schedule.left)
+        found(super::escrow(state, &payment.escrow)?.map(|escrow| escrow.manager), key, value)
     })?;
     visit(state, Listing::PREFIX, |key, value| {
         let listing: Listing = decode_record(key, value)?;
-        found(Some(listing.seller), key, value, 0)
+        found(Some(listing.seller), key, value)
     })?;
-    visit(state, Purchase::PREFIX, |key, value| found(Purchase::buyer_in(key), key, value, 0))?;
+    visit(state, Purchase::PREFIX, |key, value| found(Purchase::buyer_in(key), key, value))?;
     visit(state, Proposal::PREFIX, |key, value| {
         let proposal: Proposal = decode_record(key, value)?;
-        found(proposal.proposer, key, value, 0)
+        found(proposal.proposer, key, value)
     })?;
-    visit(state, VoteRecord::PREFIX, |key, value| found(VoteRecord::voter_in(key), key, value, 0))
+    visit(state, VoteRecord::PREFIX, |key, value| found(VoteRecord::voter_in(key), key, value))
 }
 
 /// Returns the accounts of all temporary members, present and former. Blocks may be committed meanwhile: a member that

@@ -16,7 +16,7 @@ use crate::types::{AccountId, Hash, Purpose, Uftns};
 use crate::working::{ExecError, WorkingState};
 
 /// Returns the funds that are locked for tasks in the first `limit` escrows. Unlike the ledger's totals,
-/// this excludes starter grants and scheduled payments.
+/// this excludes starter grants and treasury streams.
 ///
 /// # Errors
 /// Fails if the state cannot be read.

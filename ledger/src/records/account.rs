@@ -31,7 +31,7 @@ pub struct Account {
 }
 
 /// Maximum length of an account's voting-weight history.
-pub(crate) const MAX_CHECKPOINTS: usize = 32;
+const MAX_CHECKPOINTS: usize = 32;
 
 /// A voting-weight history entry. It applies to snapshots from its height until that of the next entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]

@@ -22,8 +22,8 @@ pub enum Due {
     EscrowDeadline(EscrowId),
     /// Lift an expired freeze.
     FreezeEnds(Scope),
-    /// Make a scheduled payment.
-    Payment(Hash),
+    /// Pay the next instalment of the treasury stream that a proposal started.
+    Instalment(ProposalId),
     /// Release unbonded stake.
     Unbonding(AccountId),
     /// End the quarter and reserve its dividend.
@@ -51,7 +51,7 @@ pub(crate) enum Lane {
     Refunds,
     /// Unbonding stake and awards.
     Timelocks,
-    /// Scheduled and locked payments.
+    /// Treasury instalments and locked payments.
     Payments,
     /// Vote counts, elections and the execution of proposals.
     Governance,
@@ -75,7 +75,7 @@ impl Due {
             FreezeEnds(_) | QuarterEnds => Lane::Control,
             EscrowDeadline(_) | MandateExpires(_) => Lane::Refunds,
             Unbonding(_) | AwardDeadline(_) => Lane::Timelocks,
-            Payment(_) | LockEnds(_) => Lane::Payments,
+            Instalment(_) | LockEnds(_) => Lane::Payments,
             DeleteEscrow(_) | DeleteMandate(_) => Lane::Cleanup,
         }
     }

@@ -37,7 +37,7 @@ pub struct Totals {
     pub balances: Uftns,
     /// Sum of stakes.
     pub stakes: Uftns,
-    /// Funds locked in escrows and other records, such as schedules and grants.
+    /// Funds locked in escrows and other records, such as treasury streams and grants.
     pub escrows: Uftns,
     /// Deposits of open proposals.
     pub deposits: Uftns,

@@ -9,7 +9,6 @@ mod leap_total;
 mod regions;
 mod tip;
 
-pub(crate) use account::MAX_CHECKPOINTS;
 pub use account::{Account, WeightHistoryEntry};
 pub use deadline::Deadline;
 pub use due::Due;

@@ -84,7 +84,6 @@ tagged_enum! {
             => "account {account} has no pending declaration of {what}; it must declare this first";
         5 Purchase(account: AccountId) => "account {account} has not paid for this listing; buy or use it before rating it";
         8 Listing(id: Hash) => "listing {id} does not exist; check the id";
-        13 Schedule(id: Hash) => "schedule {id} does not exist; check the id";
         16 ValidatorAccount(account: AccountId)
             => "account {account} does not belong to a validator; sign with a validator's account";
         17 Validator(node: NodeId) => "node {node} is not a validator; check the node id";
@@ -107,7 +106,6 @@ tagged_enum! {
     pub enum Owned {
         0 Agent => "the agent";
         4 Listing => "the listing";
-        5 Schedule => "the schedule";
         7 Proposal => "the proposal";
     }
 }

@@ -11,7 +11,7 @@ use crate::types::{PERIOD_MS, TimeMs, period_of};
 /// clock and its correction cancel out.
 const LEAP_MIN_MS: u64 = 30 * PERIOD_MS;
 
-/// A jump of block time, forward or back, across which freezes, votes, terms, scheduled and locked payments, the
+/// A jump of block time, forward or back, across which freezes, votes, terms, streams, locked payments, the
 /// quarter and deletions keep their remaining time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leap {

@@ -100,24 +100,11 @@ fn operations(world: &World) -> Vec<(&'static str, Operation)> {
 
 fn later_operations(world: &World) -> Vec<(&'static str, Operation)> {
     let to = id_of(&bob());
-    let evidence = Hash::of(b"evidence");
     let vote = |block: &[u8]| common::vote(world.context, 2, 7, block).sign(&key(52));
     let role = RoleChange { role: ElectedRole::Reviewer, account: to, appointed: true };
     let import = CreditImport { to, amount_ug: 9, source: "x".into() };
     let propose = |kind| Operation::Propose(Propose::new("a", kind));
     vec![
-        (
-            "schedule",
-            Operation::Schedule(Schedule {
-                to,
-                amount: Uftns(1),
-                times: 2,
-                first_at: TimeMs(3),
-                every_ms: 4,
-                memo: "m".into(),
-            }),
-        ),
-        ("unschedule", Operation::Unschedule(Unschedule { schedule: evidence })),
         ("bond", Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns(5) })),
         ("unbond", Operation::Unbond(Unbond { role: StakeRole::Reviewer, amount: Uftns(6) })),
         ("prove_equivocation", prove(Equivocation::Votes { first: vote(b"a"), second: vote(b"b") })),

@@ -4,6 +4,7 @@
 use crate::common::economy::*;
 use crate::common::tasks::{self, PART, false_receipt, receipt, report};
 use crate::common::{World, agent_key, alice, bob, id_of, key, operator, region};
+use crate::governance::examples::stream;
 use crate::governance::{propose, set};
 use mesh30k_ledger::features::awards::AwardTerms;
 use mesh30k_ledger::features::escrow::{EscrowStatus, TaskReport};
@@ -262,23 +263,19 @@ fn f17_freeze_keeps_retired_host_key_slashable() {
     assert_freeze_postpones(world, planned, |world| query::is_slashable_receipt(&world.state, &signed).unwrap());
 }
 
-fn schedule(world: &World, times: u32) -> Operation {
-    let to = id_of(&key(150));
-    let first_at = world.now().plus_ms(1_000);
-    Operation::Schedule(Schedule { to, amount: Uftns(1), times, first_at, every_ms: 60_000, memo: String::new() })
-}
-
 #[test]
-fn f19_flood_of_payments_delays_neither_governance_nor_refunds() {
+fn f19_flood_of_refunds_delays_neither_governance_nor_instalments() {
     let mut world = world();
-    let flood = vec![schedule(&world, 2); 600];
-    must_all(&mut world, &bob(), flood);
-    let escrow = tasks::open(&mut world, 1, 4_000);
+    world.pass(stream(6));
+    world.run(56_000, vec![]);
+    let open = tasks::escrow_terms(&world, 1, 1_000);
+    must_all(&mut world, &bob(), vec![Operation::EscrowOpen(open); 600]);
     let proposal = world.approve(set(&[(Parameter::HoldMarginMs, 1)]));
+
     let due = world.run(5_000, vec![]).1.due;
-    let payments = due.iter().filter(|event| matches!(event, DueEvent::SchedulePaid { .. })).count();
-    let escrow = query::escrow(&world.state, &escrow).unwrap().unwrap().status;
-    assert_eq!((payments, world.status(proposal), escrow), (256, ProposalStatus::Queued, EscrowStatus::Refunded));
+    let refunds = due.iter().filter(|event| matches!(event, DueEvent::EscrowRefunded { .. })).count();
+    assert_eq!((refunds, world.status(proposal)), (256, ProposalStatus::Queued));
+    assert!(due.iter().any(|event| matches!(event, DueEvent::InstalmentPaid { .. })));
 }
 
 #[test]
@@ -299,23 +296,4 @@ fn f19_flood_of_proposals_does_not_extend_a_freeze() {
     world.must(&operator(), Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until }));
     world.run_at(until);
     assert_eq!(query::freezes(&world.state).unwrap(), []);
-}
-
-#[test]
-fn f17_scheduled_payment_can_be_cancelled_during_a_freeze() {
-    let mut world = world();
-    let (schedule, _) = world.must(&bob(), schedule(&world, 1));
-    let until = world.now().plus_ms(HOUR_MS);
-    world.must(&operator(), Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until }));
-    world.run(2_000, vec![]);
-    world.must(&bob(), Operation::Unschedule(Unschedule { schedule }));
-    world.run_at(until);
-    assert_eq!(world.balance(&id_of(&key(150))), 0);
-}
-
-#[test]
-fn f19_schedule_pays_a_fee_per_payment() {
-    let mut world = World::new();
-    let [one, many] = [1, 1_000].map(|times| world.must(&bob(), schedule(&world, times)).1.fee().0);
-    assert!(many >= one + 999 * 3, "1 payment costs {one} uFTNS, and 1,000 cost {many}");
 }

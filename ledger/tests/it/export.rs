@@ -1,10 +1,12 @@
 //! State export and import: a round trip is lossless, and modified exports are rejected.
 
 use crate::common::tasks::{mesh, open, receipt, report};
-use crate::common::{World, alice, bob, id_of, key};
+use crate::common::{World, alice, bob, genesis, id_of, key};
+use crate::governance::examples::stream;
 use mesh30k_ledger::export::{ImportError, export, import};
+use mesh30k_ledger::features::governance::ProposalKind;
 use mesh30k_ledger::features::staking::StakeRole;
-use mesh30k_ledger::operation::{Bond, EscrowRelease, Operation, ReportIntensity, RotateKey, Schedule, Transfer};
+use mesh30k_ledger::operation::{Bond, EscrowRelease, Operation, Propose, ReportIntensity, RotateKey, Transfer};
 use mesh30k_ledger::state::{MemoryState, StateRead};
 use mesh30k_ledger::types::Uftns;
 use mesh30k_ledger::{invariants, query};
@@ -26,15 +28,15 @@ fn back(lines: &[String]) -> Result<MemoryState, ImportError> {
 
 /// Returns a ledger with records of many kinds.
 fn busy() -> World {
-    let mut world = mesh(World::new());
+    let mut genesis = genesis();
+    genesis.pools.treasury = Uftns::ftns(6);
+    let mut world = mesh(World::of(genesis));
+    world.pass(stream(6));
     let escrow = open(&mut world, 3, 90_000);
     let receipt = receipt(&world, report(0));
-    let first_at = world.now().plus_ms(9_000);
-    let plan =
-        Schedule { to: id_of(&bob()), amount: Uftns(5), times: 2, first_at, every_ms: 60_000, memo: "ü \"x\"".into() };
     for (who, op) in [
         (alice(), Operation::EscrowRelease(EscrowRelease { escrow, receipt, deficit_ug: 0, extra_ug: 0 })),
-        (alice(), Operation::Schedule(plan)),
+        (alice(), Operation::Propose(Propose::new("ü \"x\"", ProposalKind::Text))),
         (bob(), Operation::Bond(Bond { role: StakeRole::Reviewer, amount: Uftns(9) })),
         (key(1), Operation::ReportIntensity(ReportIntensity { zone: "DE".parse().unwrap(), mg_per_kwh: 390_000 })),
         (key(3), Operation::RotateKey(RotateKey::Host(key(9).public()))),
@@ -68,7 +70,7 @@ fn export_is_human_readable() {
     let typed = lines.iter().filter(|line| line.contains("\"kind\"")).count();
     // Indexes and the block history are exported as raw bytes.
     assert!(typed > 60 && raw > 0, "{typed} typed, {raw} raw");
-    let kinds = ["escrow", "schedule", "bond", "intensity", "dividend", "due", "parameters", "node", "agent"];
+    let kinds = ["escrow", "stream", "bond", "intensity", "dividend", "due", "parameters", "node", "agent"];
     for kind in kinds.into_iter().filter(|kind| *kind != "dividend") {
         assert!(
             lines.iter().any(|line| line.contains(&format!("\"kind\":\"{kind}\""))),

@@ -47,7 +47,6 @@ mod receipts;
 mod registrations;
 mod rejections;
 mod rotation;
-mod schedules;
 mod seats;
 mod sector_attestations;
 mod sequence;

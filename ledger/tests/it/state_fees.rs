@@ -6,7 +6,7 @@ use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::execute::{apply, check, execute_with};
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::operation::{BatchTransfer, Operation, Schedule, Transfer, TransferItem};
+use mesh30k_ledger::operation::{BatchTransfer, Operation, Transfer, TransferItem};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::Rejection;
@@ -194,25 +194,16 @@ proptest! {
     /// Includes what later blocks add, and the real size of the Merkle tree.
     #[test]
     fn flood_stays_within_the_allowances_and_what_it_pays(
-        steps in prop::collection::vec((0..4_u8, prop_oneof![9 => 1..60_000_u64, 1 => 0..PERIOD_MS]), 150),
+        steps in prop::collection::vec((0..3_u8, prop_oneof![9 => 1..60_000_u64, 1 => 0..PERIOD_MS]), 150),
     ) {
         const ALLOWANCE_BYTES: u64 = 500;
         let mut world = world(ALLOWANCE_BYTES);
         let opening_bytes = stored_bytes(&world);
         let start = world.now();
         for (kind, after_ms) in steps {
-            let schedule = Schedule {
-                to: new_account(&world, 0),
-                amount: Uftns(1),
-                times: 1,
-                first_at: world.now().plus_ms(1_000),
-                every_ms: 0,
-                memo: String::new(),
-            };
             match kind {
                 0 => world.one(&alice(), dust(&world, 10)),
-                1 => world.one(&alice(), Operation::Schedule(schedule)),
-                2 => world.one(&alice(), Operation::EscrowOpen(escrow_terms(&world, 4_096, 1_000))),
+                1 => world.one(&alice(), Operation::EscrowOpen(escrow_terms(&world, 4_096, 1_000))),
                 _ => world.one(&key(2), register(None, agents(0..8))),
             };
             world.run(after_ms + 1, Vec::new());

@@ -56,7 +56,6 @@ pub mod resources;
 pub mod reviews;
 pub mod rewards;
 pub mod roles;
-pub mod schedules;
 pub mod scores;
 pub mod search;
 pub mod signer;

@@ -134,7 +134,6 @@ fn ledger_routes() -> Routes {
         .get("/v1/evidence", ledger::evidence, "List evidence against validators")
         .get("/v1/stakes", stakes::stakes, "List accounts that have bonded stake")
         .get("/v1/stakes/{owner}", stakes::stake, "Get an account's stake")
-        .get("/v1/schedules", stakes::schedules, "List scheduled payments")
         .get("/v1/carbon/report", carbon::report, "Get energy and carbon totals over a block range")
         .get("/v1/carbon/intensity", feeds::intensity, "Get the effective carbon intensities")
         .get("/v1/carbon/credits", carbon::credits, "List carbon credits")

@@ -1,17 +1,16 @@
-//! Routes for locked funds: stakes, escrows and scheduled payments.
+//! Routes for locked funds: stakes and escrows.
 
 use std::str::FromStr;
 
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::escrows::EscrowAnswer;
-use mesh30k_api::schedules::{ScheduleRow, SchedulesPage};
 use mesh30k_api::stakes::{StakeAnswer, StakeRow};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::{HOW_TO_GET_FUNDS, Rejection};
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{AccountId, EscrowId, Hash, NodeId};
+use mesh30k_ledger::types::{AccountId, EscrowId, NodeId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -22,8 +21,6 @@ use super::state::ApiState;
 
 /// Maximum number of rows per response.
 const ROWS_MAX: usize = 500;
-/// Maximum number of schedules scanned per page. This bounds the work when few schedules match the account filter.
-const SCANNED_MAX: usize = 10_000;
 
 /// An account id, or a node's account given as `node:2`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
@@ -56,15 +53,6 @@ impl FromStr for Owner {
 pub(super) struct AccountPage {
     /// First account id of the page.
     from: Option<AccountId>,
-}
-
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct SchedulePage {
-    /// First schedule id of the page.
-    from: Option<Hash>,
-    /// Restricts the list to schedules in which this account is the payer or the payee.
-    account: Option<AccountId>,
 }
 
 /// Lists the accounts that have ever bonded stake, sorted by account id.
@@ -139,30 +127,6 @@ pub(super) async fn escrow(
     });
     let found = read.map_err(|error| ApiError::internal(&error))?;
     found.map(Json).ok_or_else(|| ApiError::not_found(Rejection::UnknownEscrow(id).to_string()))
-}
-
-/// Lists scheduled payments, optionally for one account.
-pub(super) async fn schedules(
-    State(state): State<ApiState>,
-    Params(page): Params<SchedulePage>,
-) -> Result<Json<SchedulesPage>, ApiError> {
-    let ledger = state.ledger().clone();
-    let answer = blocking(move || ledger.reader().read(|state| schedules_of(state, &page))).await?;
-    Ok(Json(answer.map_err(|error| ApiError::internal(&error))?))
-}
-
-fn schedules_of(state: &dyn StateRead, page: &SchedulePage) -> Result<SchedulesPage, StateError> {
-    let from = page.from.unwrap_or(Hash::ZERO);
-    let mut found = query::schedules(state, &from, SCANNED_MAX + 1)?;
-    let mut next = found.get(SCANNED_MAX).map(|(name, _)| *name);
-    found.truncate(SCANNED_MAX);
-    found.retain(|(_, record)| page.account.is_none_or(|account| Some(account) == record.from || account == record.to));
-    if let Some((name, _)) = found.get(ROWS_MAX) {
-        next = Some(*name);
-    }
-    found.truncate(ROWS_MAX);
-    let rows = found.into_iter().map(|(schedule, record)| ScheduleRow { schedule, record }).collect();
-    Ok(SchedulesPage { rows, next, time: query::tip(state)?.time })
 }
 
 #[cfg(test)]

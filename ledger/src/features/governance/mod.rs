@@ -47,6 +47,7 @@ pub(crate) mod propose;
 mod roles;
 mod rules;
 mod status;
+pub(crate) mod streams;
 mod tally;
 pub(crate) mod terms;
 mod text;

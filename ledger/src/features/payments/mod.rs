@@ -1,7 +1,3 @@
-//! Immediate and scheduled payments.
+//! Payments between accounts.
 
-pub(crate) mod schedule;
-mod schedule_record;
 pub(crate) mod transfer;
-
-pub use schedule_record::ScheduleRecord;

@@ -55,8 +55,7 @@ fn treasury(h: &mut History) {
     let Some(FailureReason::Rejected(over_limit)) = h.world().proposal(second).reason else { panic!("paid twice") };
     h.rejections.push(over_limit);
     let (_, later) = h.world().try_run(60_000, vec![]).unwrap();
-    let [DueEvent::SchedulePaid { schedule, .. }] = later.due[..] else { panic!("{:?}", later.due) };
-    h.reject("treasury_stream", &bob(), Operation::Unschedule(Unschedule { schedule }));
+    assert!(matches!(later.due[..], [DueEvent::InstalmentPaid { .. }]), "{:?}", later.due);
 }
 
 fn delegations(h: &mut History) {

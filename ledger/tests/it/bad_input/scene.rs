@@ -30,7 +30,6 @@ pub struct Scene {
     pub task: EscrowId,
     /// A settled escrow, which earned Bob 4,751 ug of credits.
     pub settled: EscrowId,
-    pub schedule: Hash,
     pub trade: Trade,
 }
 
@@ -51,11 +50,6 @@ pub struct Trade {
     pub credits: Hash,
 }
 
-pub fn schedule(world: &World) -> Schedule {
-    let first_at = world.now().plus_ms(HOUR_MS);
-    Schedule { to: id_of(&bob()), amount: Uftns(1_000), times: 3, first_at, every_ms: 60_000, memo: "rent".into() }
-}
-
 pub fn scene() -> Scene {
     let mut genesis = crate::common::genesis();
     genesis.parameters.set(Parameter::VotingMs, HOUR_MS);
@@ -64,7 +58,6 @@ pub fn scene() -> Scene {
         world.must(&who, Operation::Bond(Bond { role, amount: Uftns(500_000) }));
     }
     let task = open(&mut world, 3, 9 * HOUR_MS);
-    let (schedule, _) = world.must(&alice(), Operation::Schedule(schedule(&world)));
     let (settled, _) = world.must(&bob(), Operation::EscrowOpen(escrow_terms(&world, 1, HOUR_MS)));
     let part = EscrowRelease { escrow: settled, receipt: receipt(&world, report(0)), deficit_ug: 0, extra_ug: 0 };
     world.must(&bob(), Operation::EscrowRelease(part));
@@ -83,7 +76,7 @@ pub fn scene() -> Scene {
     world.must(&operator(), declare(Declaration::Region(region("BD"))));
     world.must(&key(1), declare(Declaration::RenewablePpm(700_000)));
     world.must(&key(4), declare(Declaration::Purpose(Purpose::Education)));
-    Scene { world, task, settled, schedule, trade }
+    Scene { world, task, settled, trade }
 }
 
 /// Returns the terms of a climate award for Bob. In the scene, node 2 has endorsed those of 5 uFTNS and of 50 FTNS, and
@@ -172,8 +165,6 @@ pub fn examples(scene: &Scene) -> Vec<(SecretKey, Operation)> {
         (bob(), Operation::Vote(mesh30k_ledger::operation::Vote::new(ProposalId(1), Choice::Yes))),
         (operator(), Operation::Freeze(freeze)),
         (operator(), Operation::Thaw(thaw)),
-        (alice(), Operation::Schedule(schedule(world))),
-        (alice(), Operation::Unschedule(Unschedule { schedule: scene.schedule })),
         (alice(), Operation::Bond(Bond { role: StakeRole::Reviewer, amount: Uftns(9) })),
         (bob(), Operation::Unbond(Unbond { role: StakeRole::Reviewer, amount: Uftns(9) })),
         (bob(), prove(two_votes(world.context, 2, 7))),

@@ -1,6 +1,6 @@
 //! Table of invalid operations. Each case lists the expected rejection, the sender and the operation.
 
-use super::scene::{Scene, refused, scene, schedule};
+use super::scene::{Scene, refused, scene};
 use crate::common::tasks::{escrow_terms, receipt, report};
 use crate::common::{agent_key, alice, bob, id_of, key, operator, prove, region, two_headers, two_votes};
 use mesh30k_ledger::features::escrow::TaskReport;
@@ -53,14 +53,8 @@ fn rejects_invalid_transfers() {
 }
 
 #[test]
-fn rejects_invalid_schedules_and_bonds() {
+fn rejects_invalid_bonds_and_evidence() {
     check(|scene| {
-        let change = |change: fn(&mut Schedule)| {
-            let mut schedule = schedule(&scene.world);
-            change(&mut schedule);
-            Operation::Schedule(schedule)
-        };
-        let unschedule = |schedule| Operation::Unschedule(Unschedule { schedule });
         let bond = |amount| Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns(amount) });
         let unbond = |role, amount| Operation::Unbond(Unbond { role, amount: Uftns(amount) });
         let context = scene.world.context;
@@ -69,20 +63,6 @@ fn rejects_invalid_schedules_and_bonds() {
             Equivocation::Headers { first, .. } => Equivocation::Headers { first, second: first },
         };
         vec![
-            ("OutOfBounds { field: Payments", alice(), change(|s| s.times = 0)),
-            ("OutOfBounds { field: Payments", alice(), change(|s| s.times = u32::MAX)),
-            ("OutOfBounds { field: Interval", alice(), change(|s| s.every_ms = 0)),
-            ("ZeroAmount", alice(), change(|s| s.amount = Uftns::ZERO)),
-            ("SelfReference", alice(), change(|s| s.to = id_of(&alice()))),
-            ("DeadlinePassed", alice(), change(|s| s.first_at = TimeMs(0))),
-            ("DeadlineTooFar", alice(), change(|s| s.first_at = TimeMs(u64::MAX))),
-            ("AmountOverflow", alice(), change(|s| s.amount = Uftns(u64::MAX))),
-            // Checks run in this order: repeat count, amount, recipient, start time.
-            ("OutOfBounds { field: Payments", alice(), change(|s| (s.times, s.amount) = (0, Uftns::ZERO))),
-            ("ZeroAmount", alice(), change(|s| (s.amount, s.to) = (Uftns::ZERO, id_of(&alice())))),
-            ("SelfReference", alice(), change(|s| (s.to, s.first_at) = (id_of(&alice()), TimeMs(0)))),
-            ("Unknown(Schedule", alice(), unschedule(Hash::ZERO)),
-            ("NotOwner { what: Schedule", bob(), unschedule(scene.schedule)),
             ("ZeroAmount", alice(), bond(0)),
             ("Overdrawn", alice(), bond(u64::MAX)),
             ("ZeroAmount", bob(), unbond(StakeRole::Reviewer, 0)),

@@ -1,13 +1,13 @@
 //! Regression tests for attacks on governance. The numbered findings were reproduced on a running mesh.
 
-use super::crowd::{Crowd, account, genesis_of, pay};
+use super::crowd::{Crowd, genesis_of, pay};
 use super::{opened, propose, set, vote};
 use crate::common::{World, alice, bob, genesis, id_of, key, operator};
-use mesh30k_ledger::execute::{MAX_DUE_PER_BLOCK, Urgency, Zip215, select, urgency};
+use mesh30k_ledger::execute::{Urgency, Zip215, select, urgency};
 use mesh30k_ledger::features::governance::{
     Choice, FailureReason, ProposalKind, ProposalStatus, Track, TreasuryPayment,
 };
-use mesh30k_ledger::operation::{CancelProposal, Freeze, Operation, Schedule, Transfer};
+use mesh30k_ledger::operation::{CancelProposal, Freeze, Operation, Transfer};
 use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
@@ -217,27 +217,6 @@ fn guardian_has_highest_urgency_for_one_transaction_at_a_time() {
         urgency(&world.state, world.now(), &tx.sign(&[&operator()])).unwrap()
     };
     assert_eq!([0, 1].map(class), [Urgency::Signal, Urgency::Vote]);
-}
-
-#[test]
-fn backlog_of_scheduled_payments_does_not_delay_count() {
-    const HOUR_MS: u64 = 3_600_000;
-    let mut genesis = genesis_of(&[FOUNDER, 1_000_000]);
-    genesis.parameters.extend([(Parameter::VotingMs, HOUR_MS), (Parameter::BaseFee, 0), (Parameter::BaseFeeMax, 0)]);
-    let mut crowd = Crowd::of(genesis);
-    let id = crowd.open(0, ProposalKind::Text);
-    cast(&mut crowd, id, [0], Choice::Yes);
-    let first_at = crowd.world.now().plus_ms(100);
-    let memo = String::new();
-    let schedule = Schedule { to: account(0), amount: Uftns(1), times: 1_000, first_at, every_ms: 60_000, memo };
-    // A block has room for only a few such schedules.
-    for _ in 0..MAX_DUE_PER_BLOCK.div_ceil(16) {
-        let spam = (0..16).map(|n| crowd.transaction(1, n, Operation::Schedule(schedule.clone())));
-        assert!(crowd.block(1, spam.collect()).outcomes.iter().all(|outcome| outcome.is_executed()));
-    }
-    crowd.block(HOUR_MS, vec![]);
-    crowd.block(1, vec![]);
-    assert_eq!(crowd.world.status(id), ProposalStatus::Queued);
 }
 
 #[test]

@@ -11,6 +11,7 @@ use mesh30k_ledger::operation::{Bond, Freeze, Operation, Thaw, Unbond};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{PERIOD_MS, Scope, Uftns};
+use proptest::prelude::*;
 
 /// Returns a ledger with 1,000 FTNS in the treasury, a quarterly limit of 100 FTNS, and no dividends.
 fn funded() -> World {
@@ -95,6 +96,69 @@ fn stopped_stream_returns_rest_to_treasury() {
     assert_eq!(world.run(PERIOD_MS, vec![]).1.due, []);
     assert_eq!((received(&world), treasury(&world)), (Uftns::ftns(10), Uftns::ftns(990)));
     assert_eq!(world.refusal(&alice(), propose(ProposalKind::StopStream(stream.id))), "unknown");
+}
+
+/// Returns a ledger whose last block has paid the first instalment of a stream. Each instalment is 1 FTNS.
+fn streaming(payments: u32, every_ms: u64) -> World {
+    let mut world = funded();
+    world.pass(payment(Uftns::ftns(payments.into()), Some(Stream { payments, every_ms })));
+    world
+}
+
+#[test]
+fn freeze_delays_instalments_without_losing_any() {
+    let mut world = streaming(3, 60_000);
+    let until = world.now().plus_ms(160_000);
+    world.must(&operator(), Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until }));
+    world.run(130_000, vec![]);
+    assert_eq!(received(&world), Uftns::ftns(1));
+
+    // The freeze ends. Both instalments are overdue and are paid one after the other.
+    for _ in 0..4 {
+        world.run(40_000, vec![]);
+    }
+    assert_eq!(received(&world), Uftns::ftns(3));
+}
+
+#[test]
+fn stream_keeps_its_remaining_time_across_leaps() {
+    for is_corrected in [false, true] {
+        let mut world = streaming(3, PERIOD_MS);
+        let today = world.now();
+        world.jump(365 * PERIOD_MS, vec![]);
+        if is_corrected {
+            world.rewind(today);
+        }
+
+        for paid in [1, 2] {
+            world.run(PERIOD_MS - 1, vec![]);
+            assert_eq!(received(&world), Uftns::ftns(paid));
+            world.run(1, vec![]);
+            assert_eq!(received(&world), Uftns::ftns(paid + 1));
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(40))]
+
+    #[test]
+    fn instalments_are_paid_once_at_any_block_rate(
+        payments in 2..7_u32, every_ms in 60_000..90_000_u64, steps in proptest::collection::vec(1..200_000_u64, 1..40)
+    ) {
+        let mut world = streaming(payments, every_ms);
+        let start = world.now();
+        for step in steps {
+            world.run(step, vec![]);
+            let due = world.now().since_ms(start) / every_ms + 1;
+            prop_assert!(received(&world) <= Uftns::ftns(due));
+        }
+
+        for _ in 0..payments {
+            world.run(90_000, vec![]);
+        }
+        prop_assert_eq!(received(&world), Uftns::ftns(payments.into()));
+    }
 }
 
 #[test]

@@ -7,10 +7,10 @@ use crate::common::{World, id_of, key};
 use crate::governance::set;
 use mesh30k_ledger::features::escrow::{CLOSED_ESCROW_MS, MAX_ESCROW_MS, MAX_MANDATE_MS, Mandate, MandateTerms};
 use mesh30k_ledger::features::governance::Choice;
-use mesh30k_ledger::operation::{EscrowCancel, EscrowOpen, Operation, Propose, Schedule, Vote};
+use mesh30k_ledger::operation::{EscrowCancel, EscrowOpen, Operation, Propose, Vote};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{Hash, PERIOD_MS, ProposalId, Uftns};
+use mesh30k_ledger::types::{PERIOD_MS, ProposalId};
 
 const YEAR_MS: u64 = 365 * PERIOD_MS;
 
@@ -166,30 +166,6 @@ fn freezes_and_votes_keep_their_remaining_time_across_leaps() {
     world.run(before_ms[1].max(before_ms[0]), vec![]);
     assert!(query::freezes(&world.state).unwrap().is_empty());
     assert!(query::unsettled_proposals(&world.state, None, 1).unwrap().is_empty());
-}
-
-#[test]
-fn scheduled_payments_keep_their_remaining_time_across_leaps() {
-    let remaining = |world: &World| {
-        let schedules = query::schedules(&world.state, &Hash::ZERO, 1).unwrap();
-        (schedules[0].1.left, schedules[0].1.next_at.since_ms(world.now()))
-    };
-    let mut world = mesh(2);
-    world.must(&key(1), claim());
-    let first_at = world.now().plus_ms(PERIOD_MS);
-    let to = id_of(&key(2));
-    let rent = Schedule { to, amount: Uftns(1_000), times: 3, first_at, every_ms: PERIOD_MS, memo: String::new() };
-    world.must(&key(1), Operation::Schedule(rent));
-    let today = world.now();
-    let before = remaining(&world);
-
-    world.jump(YEAR_MS, vec![]);
-    assert_eq!(remaining(&world), before);
-    world.rewind(today);
-    assert_eq!(remaining(&world), before);
-
-    world.run(before.1, vec![]);
-    assert_eq!(remaining(&world), (2, PERIOD_MS));
 }
 
 #[test]

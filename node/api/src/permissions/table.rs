@@ -71,7 +71,6 @@ pub const ROUTES: &[(Permission, &[&str])] = &[
             "GET /v1/reserve",
             "GET /v1/resources",
             "GET /v1/roles",
-            "GET /v1/schedules",
             "GET /v1/stakes",
             "GET /v1/stakes/{owner}",
             "GET /v1/status",

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use mesh30k_ledger::operation::{MAX_SCHEDULED, Operation};
+use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::transaction::Transaction;
@@ -26,16 +26,11 @@ pub const STATE_SHARE_BYTES: u64 = 64 << 20;
 pub(crate) const OPEN_PROPOSALS_MAX: usize = 32;
 /// Maximum number of one share's proposals in the mempool. It bounds by how much they can exceed the limit above.
 const PENDING_PROPOSALS_MAX: usize = 4;
-/// The size that each future payment of a schedule counts as, because it can need a block of its own. The payments
-/// continue after their sender's removal, so they are limited when they are scheduled.
-const PAYMENT_BYTES: usize = 1_024;
 
 /// What the state says about a plain member's transaction. It is read before the mempool is locked.
 #[derive(Debug)]
 pub struct Claim {
     pub share: Share,
-    /// What the transaction will add to later blocks. It counts against the share's rate now.
-    pub scheduled_bytes: usize,
     adds_records: bool,
     /// The first recipient that has no account.
     unknown_recipient: Option<AccountId>,
@@ -54,7 +49,6 @@ impl Claim {
         let Some(share) = Share::of_plain_member(state, &tx.account)? else { return Ok(None) };
         let mut claim = Self {
             share,
-            scheduled_bytes: scheduled_bytes(&tx.op),
             adds_records: adds_records(&tx.op),
             unknown_recipient: unknown_recipient(state, &tx.op)?,
             proposers: Vec::new(),
@@ -92,7 +86,7 @@ pub struct StateQuota {
 }
 
 impl StateQuota {
-    /// Scans the state. A share is full once its records and their future payments have `share_bytes_max`.
+    /// Scans the state. A share is full once its records have `share_bytes_max`.
     ///
     /// # Errors
     /// Fails if the state cannot be read.
@@ -100,8 +94,7 @@ impl StateQuota {
         let shares = Shares::read(state)?;
         let mut sizes: BTreeMap<Share, u64> = BTreeMap::new();
         query::visit_created_records(state, |record| {
-            let scheduled_bytes = u64::from(record.payments_left) * PAYMENT_BYTES as u64;
-            *sizes.entry(shares.of(record.creator)).or_default() += record.bytes + scheduled_bytes;
+            *sizes.entry(shares.of(record.creator)).or_default() += record.bytes;
         })?;
         sizes.retain(|_, bytes| *bytes >= share_bytes_max);
         Ok(Self { full: sizes, share_bytes_max })
@@ -133,25 +126,13 @@ impl StateQuota {
 const fn adds_records(op: &Operation) -> bool {
     match op {
         Operation::EscrowRelease(release) => release.receipt.report.seal.is_some(),
-        Operation::EscrowOpen(_)
-        | Operation::Schedule(_)
-        | Operation::Publish(_)
-        | Operation::Buy(_)
-        | Operation::Propose(_) => true,
+        Operation::EscrowOpen(_) | Operation::Publish(_) | Operation::Buy(_) | Operation::Propose(_) => true,
         _ => false,
-    }
-}
-
-fn scheduled_bytes(op: &Operation) -> usize {
-    match op {
-        Operation::Schedule(schedule) => schedule.times.min(MAX_SCHEDULED) as usize * PAYMENT_BYTES,
-        _ => 0,
     }
 }
 
 fn unknown_recipient(state: &dyn StateRead, op: &Operation) -> Result<Option<AccountId>, StateError> {
     let other = match op {
-        Operation::Schedule(schedule) => Some(schedule.to),
         Operation::TransferCredits(transfer) => Some(transfer.to),
         _ => None,
     };

@@ -165,7 +165,7 @@ impl Transactions {
             }
             if pool.insert(now, id, signed.clone(), &assessment)? {
                 if let Some(claim) = claim {
-                    rates.charge(claim.share, assessment.bytes + claim.scheduled_bytes, arrived);
+                    rates.charge(claim.share, assessment.bytes, arrived);
                 }
                 fresh.push(signed);
             }

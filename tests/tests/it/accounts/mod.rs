@@ -1,4 +1,4 @@
-//! Account commands against a small mesh: batch and scheduled payments, stake, key rotation and proposals.
+//! Account commands against a small mesh: batch payments, stake, key rotation and proposals.
 
 mod hosts;
 mod keys;
@@ -59,7 +59,6 @@ fn account_commands_work_end_to_end() {
     payments::batch_is_atomic(&shell, home.path());
     // Wait until all proposals are executed. Otherwise a deposit refund could change a balance during the later checks.
     proposals::wait_executed(&shell, &open);
-    payments::schedule_and_cancel(&shell);
     stake::unbonding_is_delayed(&shell, &mesh);
     keys::rotation_keeps_account(&shell);
     keys::interrupted_rotation_resumes(&shell, &mesh);

@@ -5,7 +5,6 @@ soon() { for _ in $(seq 20); do "$@" && return; sleep 1; done; return 1; }
 paper=$(echo rain | sha256sum | cut -c 1-64)
 toolbox=$PROGRAMS/toolbox.wasm
 mesh30k wallet send 1 bob --key alice --json
-mesh30k wallet send 1 bob --key alice --at +1h --json
 echo rain | mesh30k node blob put --json
 mesh30k wallet balance alice --json
 mesh30k wallet stake add 20 --role host --key alice --json

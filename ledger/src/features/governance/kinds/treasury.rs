@@ -1,4 +1,4 @@
-//! Payments from the treasury. A stream is a payment schedule whose payer is the treasury.
+//! Payments from the treasury, at once or as a stream of instalments.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -6,16 +6,21 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 use crate::features::governance::Constitution;
-use crate::features::payments::ScheduleRecord;
-use crate::features::payments::schedule::{MAX_SCHEDULE_MS, MAX_SCHEDULED, MIN_INTERVAL_MS};
+use crate::features::governance::streams::StreamRecord;
 use crate::records::Due;
 use crate::rejection::{Field, Missing, Rejection, within};
 use crate::state::StateError;
-use crate::types::{AccountId, Hash, PERIOD_MS, ProposalId, SpanMs, TimeMs, Track, Uftns};
+use crate::types::{AccountId, PERIOD_MS, ProposalId, SpanMs, TimeMs, Track, Uftns};
 use crate::working::{ExecError, WorkingState};
 
 /// The period to which the treasury limit applies: 90 days, from the first payment after the previous period.
 pub const TREASURY_PERIOD_MS: u64 = 90 * PERIOD_MS;
+/// Maximum number of instalments in a stream.
+const MAX_INSTALMENTS: u32 = 1_000;
+/// Minimum interval between instalments: one minute.
+const MIN_INTERVAL_MS: u64 = 60_000;
+/// Maximum time until the last instalment: two years.
+const MAX_STREAM_MS: u64 = 2 * 365 * PERIOD_MS;
 
 /// A payment from the treasury.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
@@ -76,8 +81,8 @@ impl TreasuryPayment {
         }
         if let Some(Stream { payments, every_ms }) = self.stream {
             let payments = u64::from(payments);
-            within(Field::Payments, payments, 2, u64::from(MAX_SCHEDULED))?;
-            let longest_ms = MAX_SCHEDULE_MS.checked_div(payments.saturating_sub(1)).unwrap_or(0);
+            within(Field::Payments, payments, 2, u64::from(MAX_INSTALMENTS))?;
+            let longest_ms = MAX_STREAM_MS.checked_div(payments.saturating_sub(1)).unwrap_or(0);
             within(Field::Interval, every_ms, MIN_INTERVAL_MS, longest_ms)?;
             if self.amount.0 < payments {
                 return Err(Rejection::ZeroAmount.into());
@@ -111,38 +116,31 @@ impl TreasuryPayment {
         let Some(Stream { payments, every_ms }) = self.stream else {
             return working.credit(&self.to, self.amount);
         };
-        let record = ScheduleRecord {
-            from: None,
+        let record = StreamRecord {
             to: self.to,
             amount: Uftns(self.amount.0.checked_div(payments.into()).unwrap_or(0)),
             left: payments.saturating_sub(1),
             next_at: working.now.plus_ms(every_ms),
             every_ms,
-            memo: format!("proposal {proposal}"),
         };
         let later = record.locked();
         working.count_locked(later)?;
         working.credit(&self.to, self.amount.checked_sub(later).ok_or(Rejection::AmountOverflow)?)?;
-        working.write(ScheduleRecord::key(&stream_id(proposal)), &record);
-        working.schedule(record.next_at, &Due::Payment(stream_id(proposal)));
+        working.write(StreamRecord::key(proposal), &record);
+        working.schedule(record.next_at, &Due::Instalment(proposal));
         Ok(())
     }
 }
 
-/// Returns the schedule id of the stream that a proposal starts.
-fn stream_id(proposal: ProposalId) -> Hash {
-    Hash::derive("mesh30k treasury stream v1", &[&proposal.0.to_be_bytes()])
-}
-
 /// Returns the running stream that a proposal started, or rejects if there is none.
-pub(crate) fn stream(working: &WorkingState<'_>, proposal: ProposalId) -> Result<ScheduleRecord, ExecError> {
-    let record = working.read(&ScheduleRecord::key(&stream_id(proposal)))?;
+pub(crate) fn stream(working: &WorkingState<'_>, proposal: ProposalId) -> Result<StreamRecord, ExecError> {
+    let record = working.read(&StreamRecord::key(proposal))?;
     Ok(record.ok_or(Rejection::Unknown(Missing::Stream(proposal)))?)
 }
 
 pub(super) fn stop_stream(working: &mut WorkingState<'_>, proposal: ProposalId) -> Result<(), ExecError> {
     let rest = stream(working, proposal)?.locked();
-    working.remove(ScheduleRecord::key(&stream_id(proposal)));
+    working.remove(StreamRecord::key(proposal));
     working.uncount_locked(rest)?;
     let treasury = &mut working.globals_mut().totals.treasury;
     *treasury = treasury.checked_add(rest).ok_or(Rejection::AmountOverflow)?;

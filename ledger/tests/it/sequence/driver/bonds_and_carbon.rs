@@ -1,15 +1,15 @@
-//! Random operations for schedules, bonds and carbon.
+//! Random operations for bonds and carbon.
 
 use super::Draft;
 use super::client::{Client, latest, one};
-use super::draw::{amount, small};
+use super::draw::amount;
 use crate::common::{id_of, key, operator, prove, region, two_headers, two_votes};
 use mesh30k_ledger::features::accounts::Declaration;
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{
-    Attest, Bond, ChangeAddresses, Declare, Operation, ReportIntensity, RetireCredits, Schedule, SignalEmergency,
-    SignalVersion, TransferCredits, Unbond, Unschedule,
+    Attest, Bond, ChangeAddresses, Declare, Operation, ReportIntensity, RetireCredits, SignalEmergency, SignalVersion,
+    TransferCredits, Unbond,
 };
 use mesh30k_ledger::types::{AccountId, Disaster, Hardware, Hash, Purpose};
 use rand::Rng;
@@ -20,24 +20,6 @@ const DUTIES: [StakeRole; 3] = [StakeRole::Validator, StakeRole::Host, StakeRole
 const ZONES: [&str; 3] = ["DE", "US", "US-CAL-CISO"];
 
 impl Client {
-    pub fn plan(&self, rng: &mut ChaCha8Rng) -> Draft {
-        let op = Schedule {
-            to: id_of(&self.random_sender(rng)),
-            amount: small(rng),
-            times: rng.random_range(0..8),
-            first_at: self.now.plus_ms(rng.random_range(0..100_000)),
-            every_ms: rng.random_range(59_000..200_000),
-            memo: String::new(),
-        };
-        Draft { from: self.random_sender(rng), op: Operation::Schedule(op) }
-    }
-
-    pub fn unplan(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
-        let (schedule, owner) = one(&self.schedules, rng)?;
-        let from = if rng.random_ratio(1, 10) { self.random_sender(rng) } else { self.owner(&owner)? };
-        Some(Draft { from, op: Operation::Unschedule(Unschedule { schedule }) })
-    }
-
     pub fn bond(&self, rng: &mut ChaCha8Rng) -> Draft {
         let op = Bond { role: DUTIES[rng.random_range(0..3)], amount: amount(rng) };
         let from = if rng.random_ratio(1, 4) { key(rng.random_range(1..=4)) } else { self.random_sender(rng) };

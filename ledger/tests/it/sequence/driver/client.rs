@@ -56,7 +56,6 @@ pub struct Client {
     pub agents: Vec<Agent>,
     pub keys_used: u16,
     pub frozen: Vec<Scope>,
-    pub schedules: Vec<(TxId, AccountId)>,
     pub bonded: Vec<(AccountId, StakeRole)>,
     pub creditors: Vec<AccountId>,
     pub offences: u64,
@@ -87,7 +86,6 @@ impl Client {
             agents: Vec::new(),
             keys_used: 0,
             frozen: Vec::new(),
-            schedules: Vec::new(),
             bonded: Vec::new(),
             creditors: Vec::new(),
             offences: 0,
@@ -175,8 +173,6 @@ impl Client {
                 }
                 self.tasks.retain(|task| task.paid_parts < task.parts);
             }
-            (_, Effect::Scheduled(done)) => remember(&mut self.schedules, (done.schedule, tx.account)),
-            (_, Effect::Unscheduled(done)) => self.schedules.retain(|(known, _)| *known != done.schedule),
             (Operation::Bond(op), _) => remember(&mut self.bonded, (tx.account, op.role)),
             (_, Effect::Declared(Declared { account, what, in_force: false })) => {
                 self.declarations.retain(|(known, _)| known != account);

@@ -30,8 +30,8 @@ pub enum MempoolError {
     RateLimited,
     /// A plain member of a private mesh has used up its share of the state.
     #[error(
-        "the escrows, schedules, listings and proposals of {share} take {mib} MiB of the ledger state, and the limit \
-         is {mib_max} MiB; cancel scheduled payments, wait until closed escrows are deleted after 30 days, or send \
+        "the escrows, listings and proposals of {share} take {mib} MiB of the ledger state, and the limit \
+         is {mib_max} MiB; wait until closed escrows are deleted after 30 days, or send \
          this transaction from another member"
     )]
     ShareFull { share: Share, mib: u64, mib_max: u64 },

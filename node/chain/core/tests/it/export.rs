@@ -94,6 +94,17 @@ pub fn finalise_all(
     validator: &SecretKey,
     ops: Vec<(u8, Operation)>,
 ) -> Vec<TxId> {
+    finalise_after(store, genesis, validator, 100, ops)
+}
+
+/// Like `finalise_all`, but `after_ms` after the previous block.
+pub fn finalise_after(
+    store: &LedgerStore,
+    genesis: &Genesis,
+    validator: &SecretKey,
+    after_ms: u64,
+    ops: Vec<(u8, Operation)>,
+) -> Vec<TxId> {
     let context = genesis.context();
     let epoch = query::epoch(store).unwrap();
     let validators = query::validator_set(store).unwrap();
@@ -114,7 +125,7 @@ pub fn finalise_all(
         tx_root: Hash::ZERO,
         parent_state_root: tip.state_root,
         next_validators_hash: validators.hash(),
-        time: tip.time.plus_ms(100),
+        time: tip.time.plus_ms(after_ms),
         term: 1,
         proposer: NodeId(1),
         reset: None,

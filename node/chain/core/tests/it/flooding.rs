@@ -5,19 +5,20 @@ use std::ops::Range;
 
 use mesh30k_chain_core::{Claim, LedgerStore, Mempool, MempoolError, Share, StateQuota};
 use mesh30k_ledger::execute::assess;
+use mesh30k_ledger::features::escrow::CLOSED_ESCROW_MS;
 use mesh30k_ledger::features::governance::ProposalKind;
 use mesh30k_ledger::features::market::{Item, ListingTerms};
 use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operation::{
-    ClaimFaucet, CreateInvitation, EscrowOpen, Operation, Propose, Publish, RemoveMember, Schedule, Transfer,
-    Unschedule,
+    ClaimFaucet, CreateInvitation, EscrowCancel, EscrowOpen, Operation, Propose, Publish, RemoveMember, Transfer,
+    TransferCredits,
 };
 use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::types::{Capabilities, Hash, Height, Purpose, TimeMs, TxId, Uftns};
 use proptest::prelude::*;
 
-use crate::export::{account, finalise_all, key, newcomer, sign};
+use crate::export::{account, finalise_after, finalise_all, key, newcomer, sign};
 use crate::private_pruning::{admit_with, free_work, private_genesis};
 
 // The key numbers of accounts and invitations.
@@ -109,11 +110,6 @@ fn payment(to: u8) -> Operation {
     Operation::Transfer(Transfer { to: account(to), amount: Uftns(1), memo: String::new() })
 }
 
-fn schedule(to: u8) -> Operation {
-    let to = account(to);
-    Operation::Schedule(Schedule { to, amount: Uftns(1), times: 1, first_at: LATER, every_ms: 0, memo: String::new() })
-}
-
 fn escrow() -> Operation {
     Operation::EscrowOpen(EscrowOpen {
         task: Hash::of(b"task"),
@@ -140,8 +136,8 @@ fn proposal() -> Operation {
 }
 
 /// Returns one operation for each kind of record that a member can create on its own.
-fn new_records(number: usize) -> [Operation; 4] {
-    [schedule(OPERATOR), escrow(), listing(number), proposal()]
+fn new_records(number: usize) -> [Operation; 3] {
+    [escrow(), listing(number), proposal()]
 }
 
 /// Returns batches of free work, each of which adds a row to the carbon totals.
@@ -159,7 +155,7 @@ fn full_share(verdict: Result<(), MempoolError>) -> Option<Share> {
 
 #[test]
 fn flooder_fills_only_its_own_share_of_the_state() {
-    for kind in 0..4 {
+    for kind in 0..3 {
         let mesh = Mesh::new();
         mesh.send(VICTIM, new_records(0)[kind].clone());
         mesh.block((0..20).map(|number| (FLOODER, new_records(number)[kind].clone())).collect());
@@ -175,24 +171,12 @@ fn flooder_fills_only_its_own_share_of_the_state() {
 #[test]
 fn deleted_records_free_the_share() {
     let mesh = Mesh::new();
-    let schedules = mesh.block(vec![(FLOODER, schedule(VICTIM)); 20]);
+    let escrows = mesh.block(vec![(FLOODER, escrow()); 20]);
     assert!(full_share(mesh.verdict(FLOODER, escrow())).is_some());
-    assert_eq!(mesh.verdict(VICTIM, escrow()), Ok(()), "the recipient is not charged");
-    let cancel = |id: TxId| (FLOODER, Operation::Unschedule(Unschedule { schedule: id }));
-    mesh.block(schedules.into_iter().map(cancel).collect());
+    let cancel = |id: TxId| (FLOODER, Operation::EscrowCancel(EscrowCancel { escrow: id }));
+    mesh.block(escrows.into_iter().map(cancel).collect());
+    finalise_after(&mesh.store, &mesh.genesis, &key(9), CLOSED_ESCROW_MS, Vec::new());
     assert_eq!(mesh.verdict(FLOODER, escrow()), Ok(()));
-}
-
-#[test]
-fn future_payments_count_against_the_share_and_the_rate() {
-    let mesh = Mesh::new();
-    let Operation::Schedule(once) = schedule(VICTIM) else { panic!("not a schedule") };
-    let recurring = Operation::Schedule(Schedule { times: 1_000, every_ms: 60_000, ..once });
-    let claim = Claim::of(&mesh.store, &sign(&mesh.genesis, FLOODER, 0, recurring.clone()).tx).unwrap().unwrap();
-    assert!(claim.scheduled_bytes >= 1_000_000);
-    mesh.send(FLOODER, recurring);
-    assert_eq!(full_share(mesh.verdict(FLOODER, schedule(VICTIM))), Some(Share::Member(account(FLOODER))));
-    assert_eq!(mesh.verdict(VICTIM, schedule(FLOODER)), Ok(()));
 }
 
 #[test]
@@ -212,7 +196,8 @@ fn leaving_neither_frees_a_share_nor_fills_another() {
 #[test]
 fn plain_member_cannot_create_accounts() {
     let mesh = Mesh::new();
-    for op in [payment(STRANGER), schedule(STRANGER)] {
+    let credits = Operation::TransferCredits(TransferCredits { to: account(STRANGER), amount_ug: 1 });
+    for op in [payment(STRANGER), credits] {
         assert_eq!(mesh.verdict(FLOODER, op), Err(MempoolError::UnknownRecipient { account: account(STRANGER) }));
     }
     mesh.send(OPERATOR, Operation::ClaimFaucet(ClaimFaucet {}));

@@ -62,13 +62,6 @@ struct Host {
     renewable_ppm: u32,
 }
 
-struct Plan {
-    from: AccountId,
-    to: AccountId,
-    amount: i128,
-    left: i128,
-}
-
 /// A declaration and the reviewers that have attested it.
 type Pending = (Declaration, BTreeSet<AccountId>);
 
@@ -83,7 +76,6 @@ pub struct Auditor {
     escrows: BTreeMap<TxId, Locked>,
     /// Maps the task of each mandate to the amount that is locked or spent under it.
     mandates: BTreeMap<Hash, i128>,
-    plans: BTreeMap<TxId, Plan>,
     offers: BTreeMap<Hash, market::Offer>,
     awards: BTreeMap<Hash, awards::Stage>,
     /// Maps each day to the total of the awards approved on it.
@@ -213,14 +205,7 @@ impl Auditor {
             }
             DueEvent::AwardPaid { award, .. } => self.pay_award(*award),
             DueEvent::Proposal { proposal, status } => self.proposal(*proposal, *status),
-            DueEvent::SchedulePaid { schedule, .. } => {
-                let plan = self.plans.get_mut(schedule).expect("audit: an unknown schedule paid");
-                plan.left -= 1;
-                assert!(plan.left >= 0 && !self.clock.is_frozen, "audit: a schedule paid too often or in a freeze");
-                let to = plan.to;
-                let amount = plan.amount;
-                self.credit(to, amount);
-            }
+            DueEvent::InstalmentPaid { .. } => panic!("audit: no proposal starts a stream"),
             DueEvent::FreezeEnded { scope } => self.clock.is_frozen &= *scope != Scope::Global,
             // The auditor predicts unbondings without these events, and `end` pays the dividends.
             DueEvent::Unbonded { .. } | DueEvent::DividendPaid { .. } => {}
@@ -273,23 +258,12 @@ impl Auditor {
             Operation::CancelAward(op) => self.cancel_award(tx.account, op.award),
             Operation::Vote(_) | Operation::DelegateVotes(_) | Operation::AttachFinding(_) => {}
             Operation::CancelProposal(_) | Operation::EnactProposal(_) => {}
-            _ => self.on_executed_other(tx, id),
+            _ => self.on_executed_other(tx),
         }
     }
 
-    fn on_executed_other(&mut self, tx: &Transaction, id: TxId) {
+    fn on_executed_other(&mut self, tx: &Transaction) {
         match &tx.op {
-            Operation::Schedule(op) => {
-                let amount = i128::from(op.amount.0);
-                let left = i128::from(op.times);
-                self.debit(tx.account, amount * left);
-                self.plans.insert(id, Plan { from: tx.account, to: op.to, amount, left });
-            }
-            Operation::Unschedule(op) => {
-                let plan = self.plans.remove(&op.schedule).expect("audit: an unknown schedule was cancelled");
-                assert_eq!(plan.from, tx.account, "audit: a non-owner cancelled a schedule");
-                self.credit(plan.from, plan.amount * plan.left);
-            }
             Operation::Bond(op) => self.bond(tx.account, op.role, i128::from(op.amount.0)),
             Operation::Unbond(op) => self.unbond(tx.account, op.role, i128::from(op.amount.0)),
             Operation::ProveEquivocation(op) => {

@@ -34,7 +34,6 @@ pub(super) fn weight(op: &Operation) -> i128 {
         Operation::SignalReady(_) | Operation::GiveUpSeat(_) => 20,
         Operation::AdmitMember(_) => 100,
         Operation::RemoveMember(_) => 150,
-        Operation::Schedule(op) => 20 + 3 * i128::from(op.times),
         Operation::ProveEquivocation(_) => 100,
         Operation::Publish(op) => 50 + (op.terms.title.len() + op.terms.about.len()) as i128 / 16,
         Operation::Buy(_) => 60,
@@ -44,8 +43,6 @@ pub(super) fn weight(op: &Operation) -> i128 {
         Operation::CancelAward(_) | Operation::Declare(_) | Operation::Attest(_) | Operation::Unbond(_) => 10,
         Operation::ChangeAddresses(_) | Operation::SignalVersion(_) => 10,
         Operation::SignalEmergency(_) | Operation::ReportIntensity(_) => 10,
-        Operation::Unschedule(_) | Operation::Bond(_) | Operation::TransferCredits(_) | Operation::RetireCredits(_) => {
-            5
-        }
+        Operation::Bond(_) | Operation::TransferCredits(_) | Operation::RetireCredits(_) => 5,
     }
 }
