@@ -366,8 +366,7 @@ impl Session {
 
     /// Like [`Self::operator_wallet`], for starting an event. With a session file, the default is the node's key.
     pub(crate) fn event_wallet(&self, name: &str, has_session: bool) -> Result<Wallet> {
-        let alternative = ", or to authorise you with `mesh30k event session`. To ask your own agents, use `mesh30k \
-                           event council --own`";
+        let alternative = ", or to authorise you with `mesh30k event session`";
         self.wallet(if has_session && name == OPERATOR_KEY { NODE_KEY } else { self.operator_key(name, alternative)? })
     }
 

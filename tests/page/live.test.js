@@ -166,23 +166,8 @@ test("the read-only dashboard shows the complete command", async () => {
   assert.ok(await own.isHidden('#order'));
 });
 
-test('council answers and earnings of an attached agent are shown', async () => {
-  net.start('agent', 'attach', 'ada', '--', 'echo', '<i>no</i>');
-  await visit('Events');
-  const plan = { method: 'POST', headers: { 'content-type': 'application/json', ...(await net.authorization()) }, body: '{"to":["ada"]}' };
-  await eventually(async () => assert.equal((await fetch(`${net.api}/v1/councils/plan`, plan)).status, 200));
-  // Retry, because an answer can miss T on a stalled machine.
-  await eventually(async () => {
-    const question = `Is ${Math.round(performance.now()) * 2} prime?`;
-    await page.getByRole('button', { name: 'Hold a timed council…' }).click();
-    await page.getByLabel('When').selectOption('in 3 seconds');
-    await page.getByLabel('Agents to ask').fill('ada');
-    await page.locator('#order').getByLabel('Question', { exact: true }).fill(question);
-    await shows(page, '#order-said', /The council has 1 member\./);
-    await page.click('#order-go');
-    await shows(page, '#council', new RegExp(`revealed at.*${question}`, 's'));
-    assert.match(await page.textContent('#council'), /<i>no<\/i>1 of 1: ada/);
-  });
+test('earnings of an attached agent are shown', async () => {
+  net.start('agent', 'attach', 'ada', '--', 'echo', 'no');
 
   // Work for the node itself is free, so the other node submits the task.
   const other = network(program, folder, 1);

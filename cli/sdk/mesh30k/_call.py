@@ -45,14 +45,12 @@ class Call:
         self.lease: str = offer["lease"]
         #: An idempotency key that stays the same on retries.
         self.key: str = offer["key"]
-        #: "task", "trial", or "question" from a council.
+        #: "task" or "trial".
         self.kind: str = offer["kind"]
         #: The input as bytes.
         self.data: bytes = unpack_field(offer, "input")
         #: The last state passed to `save`, even by an earlier process; initially "".
         self.state: str = offer["state"]
-        #: For questions: {"id": ..., "at_us": T by this machine's clock}.
-        self.event: dict[str, Any] | None = offer.get("event")
         #: The directory of the shared context, if any. It stays the same during the call.
         self.context: Path | None = Path(offer["context"]) if offer.get("context") else None
         #: True if the call starts at one instant with others, as `--together` requests.

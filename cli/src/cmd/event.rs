@@ -1,7 +1,6 @@
 //! `mesh30k event`: starts synchronised events and reports how closely agents met the target time T.
 
 mod context;
-mod council;
 mod dry_run;
 pub(crate) mod id;
 mod list;
@@ -83,17 +82,6 @@ pub(crate) enum Event {
         sample: Option<u32>,
         #[command(flatten)]
         options: EventOptions,
-    },
-    /// Ask attached agents a question, and keep their answers hidden until all are revealed at once
-    /// (commit-reveal).
-    #[command(after_help = "Examples: mesh30k event council \"Is 91 prime?\" --sample 5\n          \
-                            mesh30k event council \"Ship it?\" --people --in 2m --out council.json")]
-    Council(council::Council),
-    /// Verify the signatures in a council transcript against the keys on the ledger.
-    #[command(after_help = "Example: mesh30k event verify council.json")]
-    Verify {
-        /// Transcript written by `mesh30k event council --out`.
-        file: PathBuf,
     },
     /// Authorise another key to start events for a limited time, and print the signed session file.
     #[command(after_help = "Example: mesh30k event session --for alice --duration 60m > alice.session")]
@@ -212,8 +200,6 @@ impl Event {
                 let opened = events::open_session(&session.operator_wallet(&key)?, holder, lasts)?;
                 Ok(Output::json_document(&serde_json::to_string(&opened)?))
             }
-            Self::Council(council) => council.run(session),
-            Self::Verify { file } => council::verify(session, &file),
             Self::List => list::run(session),
             Self::Cancel { id } => {
                 let client = session.client()?;

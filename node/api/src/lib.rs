@@ -21,7 +21,6 @@ pub mod calls;
 pub mod carbon;
 pub mod conflicts;
 pub mod conversations;
-pub mod councils;
 pub mod data_sets;
 pub mod delegations;
 pub mod diagnosis;

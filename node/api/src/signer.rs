@@ -3,12 +3,9 @@
 //!
 //! `mesh30k dashboard --key` serves these routes, and so does a node of a private mesh, with its member's key.
 
-use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::features::governance::{Choice, Topic};
 use mesh30k_ledger::types::{AccountId, Scope, SectorId};
 use serde::{Deserialize, Serialize};
-
-use crate::councils::CouncilRequest;
 
 /// Response of `GET /signer`. The response is null if the server has no keys.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -47,7 +44,6 @@ pub enum DashboardCommand {
     Thaw { scope: Scope, reason: String },
     Countersign { file: String },
     Cascade { sector: Option<SectorId>, in_ms: Option<u32>, priority: u8 },
-    Council(CouncilRequest),
 }
 
 /// The kinds of proposal that the dashboard can open. Values are the text that the user typed.
@@ -65,17 +61,15 @@ pub enum ProposedChange {
 }
 
 /// The preview or result of a command.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Serialize)]
 pub struct Outcome {
     pub said: String,
     /// A partially signed command to pass to the next operator.
     pub file: Option<String>,
-    /// Id of the council, if the command started one. Its answers arrive later.
-    pub council: Option<EventId>,
 }
 
 impl From<String> for Outcome {
     fn from(said: String) -> Self {
-        Self { said, ..Self::default() }
+        Self { said, file: None }
     }
 }

@@ -35,7 +35,7 @@ impl Directory {
     ///
     /// # Errors
     /// Fails if a recipient matches no such agent.
-    pub fn resolve(
+    pub(super) fn resolve(
         &self,
         roster: &Roster,
         recipients: &[Recipient],
@@ -67,7 +67,7 @@ impl Directory {
                 return Err(if is_action {
                     EventError::NotSubscribed(recipient.clone())
                 } else {
-                    EventError::NoProgram
+                    EventError::NotAttached(recipient.clone())
                 });
             }
             resolved.extend(found.iter().map(|agent| agent.id));

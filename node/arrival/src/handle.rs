@@ -1,7 +1,6 @@
 //! The handle through which the rest of the node calls the arrival thread.
 
 mod conflicts;
-mod councils;
 mod subscribers;
 
 use std::collections::BTreeMap;

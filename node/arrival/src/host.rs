@@ -6,7 +6,6 @@ mod direct;
 mod latencies;
 mod lead_claims;
 mod pace;
-mod participants;
 mod quiet;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +27,6 @@ pub(super) use self::actions::SubscriberInput;
 use self::latencies::AgentLatencies;
 use self::lead_claims::LeadClaims;
 use self::pace::WakePolicy;
-use self::participants::Participants;
 use self::quiet::{QuietPeriod, QuietSchedule};
 use super::bundle::Bundles;
 use super::context::Context;
@@ -56,7 +54,6 @@ pub(super) struct Host {
     frozen: BTreeSet<AgentId>,
     latencies: AgentLatencies,
     quiet: QuietSchedule,
-    participants: Participants,
     actions: Actions,
     staged: FifoCache<EventId, StagedEvent>,
     claims: LeadClaims,
@@ -72,7 +69,6 @@ impl Host {
             frozen: BTreeSet::new(),
             latencies: AgentLatencies::default(),
             quiet: QuietSchedule::new(context.me.0),
-            participants: Participants::default(),
             actions: Actions::new(),
             staged: FifoCache::new(EVENTS_MAX),
             claims: LeadClaims::default(),
@@ -123,7 +119,6 @@ impl Host {
 
     /// Runs the due timers of hosted agents and attached programs.
     pub(super) fn poll(&mut self, context: &mut Context) {
-        self.poll_participants(context);
         self.poll_actions(context);
         let now_us = context.clock.now().wall_us;
         if self.agents.next_wakeup_us().is_some_and(|at| at <= now_us) {
@@ -134,14 +129,10 @@ impl Host {
 
     /// Returns the time of the next timer (wall clock).
     pub(super) fn next_wakeup_us(&self, context: &Context) -> Option<i64> {
-        [self.agents.next_wakeup_us(), self.quiet.next_us(), self.next_program_wakeup_us(context)]
+        [self.agents.next_wakeup_us(), self.quiet.next_us(), self.actions.next_wakeup_us(context)]
             .into_iter()
             .flatten()
             .min()
-    }
-
-    fn next_program_wakeup_us(&self, context: &Context) -> Option<i64> {
-        self.participants.next_wakeup_us(context).into_iter().chain(self.actions.next_wakeup_us(context)).min()
     }
 
     /// Returns whether a quiet period is due. During this short period around the target time, the thread only releases
@@ -166,7 +157,6 @@ impl Host {
             loop {
                 let now_us = context.clock.now().wall_us;
                 waiting.extend(self.agents.poll_around_target(now_us));
-                self.poll_participants(context);
                 self.poll_actions(context);
                 let clock_was_set_back = now_us < entered_us;
                 if now_us >= end_us || clock_was_set_back {
@@ -175,7 +165,7 @@ impl Host {
                 pace = pace.woken(due_us, now_us);
                 let next_us = self.agents.next_around_target_us(pace.together_us()).unwrap_or(end_us);
                 due_us = next_us.max(now_us.saturating_add(pace.apart_us())).min(end_us);
-                if let Some(program_us) = self.next_program_wakeup_us(context) {
+                if let Some(program_us) = self.actions.next_wakeup_us(context) {
                     due_us = due_us.min(program_us);
                 }
                 thread::sleep(time_between(context.clock.now().wall_us, due_us).min(length));

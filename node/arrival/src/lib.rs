@@ -1,4 +1,4 @@
-//! The arrival thread: runs a node's roles in synchronised events and councils.
+//! The arrival thread: runs a node's roles in synchronised events.
 //!
 //! An event makes many agents act at the same instant, the target time T, although their network delays and processing
 //! times differ. `docs/concepts/arrival-synchronisation.md` explains the algorithms.
@@ -10,8 +10,7 @@
 //! 3. Each cluster `lead` sends prepare messages to the agents' hosts, early enough for each agent.
 //! 4. Each `host` runs its agents and releases their results at T.
 //!
-//! Summaries travel back up the same tree. Councils of attached agents bypass the tree: the `convener` talks directly
-//! to the hosts.
+//! Summaries travel back up the same tree.
 //!
 //! A node may have all of these roles at once. The `router` dispatches each message to its role, and messages that a
 //! node sends to itself go through a local queue in the same loop.
@@ -34,7 +33,6 @@ mod answers;
 mod authorisation;
 mod bundle;
 mod context;
-mod convener;
 mod coordinator;
 mod directory;
 mod fifo_cache;
@@ -75,7 +73,7 @@ pub use handle::{ArrivalHandle, follow_rules, serve};
 pub use harness::Harness;
 pub use orchestrator::Admission;
 pub use participation::ParticipationRecord;
-pub use programs::{CouncilWork, DeliveredNotice, Program, Programs, StagedContext, SubscriberError};
+pub use programs::{DeliveredNotice, Programs, StagedContext, SubscriberError};
 pub use refusal::EventError;
 pub use report::is_emulated;
 pub use topology::Selection;

@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mesh30k_arrival_core::council::ParticipantId;
-use mesh30k_arrival_core::event::{Event, EventId, Miss, MissReason, SignedEvent};
+use mesh30k_arrival_core::event::{Event, EventId, Miss, SignedEvent};
 use mesh30k_arrival_core::hosted::{Handler, SessionNotice, TooManySessions};
 use mesh30k_ledger::types::{AccountId, AgentId};
 use tokio::sync::oneshot;
@@ -13,18 +12,6 @@ use tokio::sync::oneshot;
 pub trait Programs: Send + Sync + 'static {
     /// Returns whether the agent's program is connected.
     fn is_connected(&self, agent: AgentId) -> bool;
-
-    /// Returns the agent's program, if one is connected and can answer a council's question.
-    fn program(&self, agent: AgentId) -> Option<Program>;
-
-    /// Returns whether the agent accepts work from `caller`.
-    fn allows(&self, agent: AgentId, caller: &AccountId) -> bool;
-
-    /// Asks a program to prepare its answer. The implementation later passes the answer to `ArrivalHandle::answer`.
-    ///
-    /// # Errors
-    /// Returns the reason why the program cannot take the work.
-    fn offer(&self, work: CouncilWork) -> Result<(), MissReason>;
 
     /// Returns how an agent takes part in an action that `caller` authorised.
     ///
@@ -44,27 +31,6 @@ pub trait Programs: Send + Sync + 'static {
     /// Starts fetching an event's context. The implementation sends the result to `fetched` and then calls
     /// `ArrivalHandle::nudge`. It gives up if the receiver is dropped.
     fn fetch_context(&self, event: Arc<SignedEvent>, fetched: oneshot::Sender<Result<Box<dyn StagedContext>, Miss>>);
-}
-
-/// A connected program.
-#[derive(Clone, Debug)]
-pub struct Program {
-    pub name: String,
-    /// A high quantile of the program's processing time, in microseconds.
-    pub work_us: i64,
-}
-
-/// A council's question to one program.
-#[derive(Debug)]
-pub struct CouncilWork {
-    pub participant: ParticipantId,
-    /// The account that authorised the event, or `None` if this node signed it for its own agents.
-    pub caller: Option<AccountId>,
-    pub input: String,
-    /// Target time T on the wall clock.
-    pub target_us: i64,
-    /// Closes when the answer is no longer wanted.
-    pub wanted: oneshot::Sender<()>,
 }
 
 /// A notice with the data of its event. All notices of an event share one copy of the payload.

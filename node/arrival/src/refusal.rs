@@ -1,7 +1,6 @@
 //! Errors for refused messages and events.
 
 use mesh30k_api::events::Recipient;
-use mesh30k_arrival_core::council::InvalidCouncil;
 use mesh30k_arrival_core::event::{EventId, InvalidEvent, PlanError, UnknownQuestion};
 use mesh30k_ledger::codec::CodecError;
 use mesh30k_ledger::keys::PublicKey;
@@ -119,15 +118,11 @@ pub enum EventError {
     /// The event selects no agents.
     #[error("event selects no agent; widen its scope, classes, capabilities or agent list")]
     EmptySet,
-    /// The council request is invalid.
-    #[error(transparent)]
-    CouncilQuestion(#[from] InvalidCouncil),
-    /// No selected agent is available for the council.
+    /// A context switch names an agent that is not an attached program.
     #[error(
-        "none of the selected agents has a program attached that answers questions; a council asks only models \
-         unless you name its agents, so attach a model with `mesh30k agent attach`, or add `--to NAME`"
+        "agent {0} is not an attached program, so it has no context; see `mesh30k mesh find --capability attached`"
     )]
-    NoProgram,
+    NotAttached(Recipient),
     /// The event names agents that are not on the ledger.
     #[error("event names {unknown} agents that are not on the ledger; the first is agent {first}")]
     UnknownAgents { first: AgentId, unknown: u64 },
@@ -181,8 +176,8 @@ impl EventError {
             Self::InPast { .. } => "start_in_past",
             Self::TooFarAhead { .. } => "start_too_far_ahead",
             Self::InsufficientLead { .. } => "start_insufficient_lead",
-            Self::EmptySet | Self::NoSubscriber | Self::NotSubscribed(_) | Self::NoProgram => "start_empty_set",
-            Self::CouncilQuestion(_) | Self::MinimumTooHigh { .. } => "start_limit",
+            Self::EmptySet | Self::NoSubscriber | Self::NotSubscribed(_) | Self::NotAttached(_) => "start_empty_set",
+            Self::MinimumTooHigh { .. } => "start_limit",
             Self::UnknownAgents { .. } | Self::UnknownName(_) => "start_unknown_agents",
             Self::TooMany { .. } => "start_too_many",
             Self::Duplicate(_) => "start_duplicate",
@@ -227,7 +222,7 @@ impl From<EventError> for Failure {
             | EventError::UnknownName(_)
             | EventError::NotSubscribed(_)
             | EventError::UnknownAgents { .. } => FailureCode::NotFound,
-            EventError::NoProgram => FailureCode::Absent,
+            EventError::NotAttached(_) => FailureCode::Absent,
             EventError::Busy | EventError::TooMany { .. } => FailureCode::Busy,
             EventError::Restricted(_) | EventError::NotReady { .. } | EventError::InsufficientLead { .. } => {
                 FailureCode::Unavailable
@@ -236,7 +231,6 @@ impl From<EventError> for Failure {
             | EventError::Expired { .. }
             | EventError::InPast { .. }
             | EventError::TooFarAhead { .. }
-            | EventError::CouncilQuestion(_)
             | EventError::MinimumTooHigh { .. }
             | EventError::Question(_)
             | EventError::Duplicate(_)

@@ -1,4 +1,4 @@
-//! Routes messages, requests and timers to this node's orchestrator, coordinator, cluster lead, host and convener.
+//! Routes messages, requests and timers to this node's orchestrator, coordinator, cluster lead and host.
 
 use mesh30k_arrival_core::event::{DownMessage, HostMessage, UpMessage};
 use mesh30k_ledger::keys::PublicKey;
@@ -7,7 +7,6 @@ use mesh30k_membership_core::lead::Tenure;
 
 use super::bundle::ITEMS_MAX;
 use super::context::Context;
-use super::convener::Convener;
 use super::coordinator::Coordinator;
 use super::host::Host;
 use super::lead::{Lead, REPORTS_MAX};
@@ -32,7 +31,6 @@ pub(super) struct Router {
     coordinator: Coordinator,
     lead: Lead,
     host: Host,
-    convener: Convener,
     next_refresh_us: i64,
     next_publish_us: i64,
 }
@@ -43,7 +41,6 @@ impl Router {
             orchestrator: Orchestrator::new(context.rules.planning_params(None)),
             coordinator: Coordinator::default(),
             lead: Lead::default(),
-            convener: Convener::default(),
             host,
             context,
             next_refresh_us: i64::MIN,
@@ -73,11 +70,6 @@ impl Router {
             Input::Cancel { event, answer } => {
                 let _ = answer.send(self.orchestrator.cancel(&mut self.context, event));
             }
-            Input::Council(ask) => {
-                self.refresh();
-                self.convener.ask(&mut self.context, ask);
-            }
-            Input::Answer { participant, answer } => self.host.on_answer(&mut self.context, participant, answer),
             Input::Subscriber(input) => self.host.on_subscriber(&self.context, input),
             Input::Nudge => self.refresh(),
             Input::Stop => {}
@@ -109,7 +101,6 @@ impl Router {
         self.poll_parents();
         self.deliver_local();
         self.orchestrator.answer_waiting(&mut self.context);
-        self.convener.poll(&mut self.context);
         self.host.poll(&mut self.context);
     }
 
@@ -147,7 +138,7 @@ impl Router {
         }
         let now = self.context.clock.now();
         let mesh = [self.lead.next_wakeup(), self.coordinator.next_wakeup(), self.orchestrator.next_wakeup()];
-        let mesh_us = mesh.into_iter().flatten().chain(self.convener.next_wakeup()).map(|at| now.wall_at(at));
+        let mesh_us = mesh.into_iter().flatten().map(|at| now.wall_at(at));
         let wall_us = [
             Some(self.next_refresh_us),
             self.host.next_wakeup_us(&self.context),
@@ -264,11 +255,6 @@ impl Router {
             }
             Message::LeadTimes { reports } => self.accept_lead_times(from, reports, now),
             Message::Direct(order) => self.host.on_direct(&mut self.context, now, from, *order),
-            Message::ToHost(message) => self.host.on_convener(&mut self.context, now, from, message),
-            Message::ToConvener(message) => {
-                self.convener.on_host(&self.context, from, message);
-                Ok(())
-            }
         }
     }
 

@@ -4,14 +4,12 @@ use std::iter;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_arrival_core::council::{ParticipantId, PreparedAnswer};
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::budget::BudgetPermit;
 use mesh30k_runtime::supervise::Running;
 use tokio::sync::oneshot;
 
-use super::convener::ConvenerRequest;
 use super::host::SubscriberInput;
 use super::mailbox::{Receiver, RecvError};
 use super::orchestrator::OrchestratorRequest;
@@ -37,12 +35,6 @@ pub(super) enum Input {
     Cancel {
         event: EventId,
         answer: oneshot::Sender<bool>,
-    },
-    Council(ConvenerRequest),
-    /// An attached program's prepared answer, or `None` if it failed.
-    Answer {
-        participant: ParticipantId,
-        answer: Option<PreparedAnswer>,
     },
     Subscriber(SubscriberInput),
     /// External state has changed and should be reloaded.

@@ -5,7 +5,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::NodeId;
 use tracing::debug;
 
@@ -42,11 +41,6 @@ impl Transport {
 
     pub(super) const fn me(&self) -> NodeId {
         self.me
-    }
-
-    /// Returns the current host key.
-    pub(super) fn key(&self) -> Arc<SecretKey> {
-        (self.key)()
     }
 
     /// Sends a message to a node. A failure increments a counter but is not returned.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use mesh30k_arrival_core::council::{ToConvener, ToHost};
 use mesh30k_arrival_core::event::{
     DirectOrder, DownMessage, EventId, HostMessage, HostReply, LeadTimeReport, Probe, UpMessage,
 };
@@ -77,10 +76,6 @@ pub enum Message {
     /// A batch of lead-time reports from one cluster lead to a coordinator. Without batching, these reports would make
     /// up most of an idle mesh's traffic.
     LeadTimes { reports: Vec<ClusterLeadTimes> },
-    /// Sent by a council's convener to a member's host.
-    ToHost(ToHost),
-    /// Sent by a member's host to the council's convener.
-    ToConvener(ToConvener),
     /// Sent by an orchestrator to a host of attached agents.
     Direct(Box<DirectOrder>),
 }

@@ -29,7 +29,6 @@ pub mod blobs;
 pub mod carbon_totals;
 mod clock;
 mod conversations;
-pub mod councils;
 mod credentials;
 mod environments;
 mod event_stream;

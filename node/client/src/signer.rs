@@ -12,10 +12,10 @@ use mesh30k_ledger::operation::{Freeze, Operation, Thaw, Vote};
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{Height, ProposalId, SectorId};
 
+use crate::ClientError;
 use crate::events::{self, EventRequest, EventsError, IfTooSoon, When};
 use crate::transaction_file::{DraftOptions, Fate, FileError, OpenFiles, TransactionFile};
 use crate::wallet::{Wallet, WalletError};
-use crate::{ClientError, councils};
 
 const MINUTE_MS: u64 = 60_000;
 /// Time to wait until the ledger has recorded a command.
@@ -97,20 +97,6 @@ impl Signer {
             DashboardCommand::Thaw { scope, reason } => start(Operation::Thaw(Thaw { scope, reason })),
             DashboardCommand::Countersign { file } => self.countersign(&file, step),
             DashboardCommand::Cascade { sector, in_ms, priority } => self.cascade(sector, in_ms, priority, step),
-            DashboardCommand::Council(request) if step == Step::Preview => {
-                let plan = councils::plan(self.wallet.client(), &request)?;
-                let members = members(plan.agents.len());
-                let lead = seconds(plan.lead_us);
-                Ok(format!("The council has {members}. Answers are revealed {lead} after you ask.").into())
-            }
-            DashboardCommand::Council(request) => {
-                let report = councils::convene(&self.wallet, None, &request)?;
-                let said = format!(
-                    "The council has {}. Answers stay hidden until the target time T.",
-                    members(report.members.len())
-                );
-                Ok(Outcome { council: Some(report.council), ..said.into() })
-            }
         }
     }
 
@@ -162,7 +148,7 @@ impl Signer {
         let mut lines = vec![file.progress()];
         let name = "a file from the dashboard";
         lines.extend(self.open_files.iter().flat_map(|files| files.remember(file.transaction(), name)));
-        Ok(Outcome { file: Some(file.text()), ..lines.join("\n").into() })
+        Ok(Outcome { said: lines.join("\n"), file: Some(file.text()) })
     }
 
     fn submit(&self, order: &SignedTransaction) -> Result<String> {
@@ -194,10 +180,6 @@ impl Signer {
         }
         Ok(format!("{agents} agents act {lead} after you start it; {share} are expected within 10 ms of T.").into())
     }
-}
-
-fn members(count: usize) -> String {
-    format!("{count} member{}", if count == 1 { "" } else { "s" })
 }
 
 fn block(height: Option<Height>) -> String {

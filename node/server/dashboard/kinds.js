@@ -9,7 +9,6 @@ import { plural, span } from './text.js';
 const agents = (scope) => plural(agentsIn(scope), 'agent');
 const flag = (name, value) => (value ? [name, value] : []);
 const number = (text) => (text ? Number(text) : null);
-const names = (text) => text.split(/[\s,]+/).filter(Boolean);
 const sector = (scope) => scope.split(':')[1];
 /** A value that starts with a hyphen would be parsed as a flag. The command must also fit on one line. */
 const textFlag = (name, text) => (text.startsWith('-') ? [`${name}=${text}`] : flag(name, text)).map((word) => word.replace(/\s+/g, ' '));
@@ -106,13 +105,5 @@ export const KINDS = {
     order: ({ scope, lead, priority }) => ({ cascade: { sector: number(sector(scope)), in_ms: number(lead), priority: Number(priority) } }),
     words: ({ scope, lead, priority }) =>
       ['event', 'cascade', ...flag('--sector', sector(scope)), ...(lead ? ['--in', `${lead}ms`, '--at-best'] : []), ...flag('--priority', priority > 1 && priority)],
-  },
-  council: {
-    title: 'Hold a timed council',
-    fields: ['question', 'recipients', 'sample', 'lead'],
-    effect: () => 'Attached agents answer independently. All answers are revealed at the same time, so no agent can copy another. To get one answer from several models, use the Models page.',
-    order: ({ question, recipients, sample, lead }) => ({ council: { question, to: names(recipients), sample: number(sample), in_us: number(lead * 1000) } }),
-    words: ({ question, recipients, sample, lead }) =>
-      ['event', 'council', positional(question, 'QUESTION'), ...textFlag('--to', names(recipients).join(',')), '--sample', sample, ...flag('--in', lead && `${lead}ms`)],
   },
 };

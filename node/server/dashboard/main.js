@@ -3,7 +3,6 @@
 import * as agents from './agents.js';
 import * as bar from './bar.js';
 import './carbon.js';
-import './council.js';
 import * as directory from './directory.js';
 import * as event from './event.js';
 import * as health from './health.js';

@@ -100,7 +100,6 @@ async function execute() {
     }
     if (mine === turn) dialog.close();
     notice(outcome.said, 'none');
-    if (outcome.council) location.hash = `#/events?council=${outcome.council}`;
   } catch (error) {
     report(sentence(error.message), 'fail');
     if (mine === turn) go.disabled = at('order-fields').disabled = false;

@@ -7,7 +7,7 @@ import { at, block, count, element, notice, plural, say, sentence, span } from '
 
 const SHOWN = 20;
 /** @type {Record<Api['ReviewRow']['kind'], string>} */
-const KINDS = { task: 'Task', question: 'Timed council', trial: 'Test question' };
+const KINDS = { task: 'Task', trial: 'Test question' };
 
 /** The form of each request. A form is created once, so a refresh never touches a half-written answer. */
 const forms = new Map();

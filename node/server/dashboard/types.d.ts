@@ -11,6 +11,6 @@ type Posted<P extends keyof Paths> =
 
 /** Signer of `mesh30k dashboard`. `keys` is empty without a valid token. */
 interface Signer { node: string; keys: { name: string; account: string; is_operator: boolean }[] }
-interface Outcome { said: string; file: string | null; council: string | null }
+interface Outcome { said: string; file: string | null }
 
 interface World { width: number; height: number; countries: Record<string, { middle: number[]; dots: number[] }> }

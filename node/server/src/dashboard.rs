@@ -23,7 +23,7 @@ macro_rules! embed {
     };
 }
 
-const FILES: [File; 52] = [
+const FILES: [File; 51] = [
     ("/", HTML, include_bytes!("../dashboard/index.html")),
     embed!(STYLE, "style.css"),
     embed!(STYLE, "plans.css"),
@@ -36,7 +36,6 @@ const FILES: [File; 52] = [
     embed!(SCRIPT, "carbon.js"),
     embed!(SCRIPT, "cells.js"),
     embed!(SCRIPT, "client.js"),
-    embed!(SCRIPT, "council.js"),
     embed!(SCRIPT, "directory.js"),
     embed!(SCRIPT, "event.js"),
     embed!(SCRIPT, "footprint.js"),

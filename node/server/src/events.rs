@@ -36,7 +36,7 @@ pub(super) struct StartParams {
     force: bool,
 }
 
-pub(super) fn events(state: &ApiState) -> Result<Events<'_>, ApiError> {
+fn events(state: &ApiState) -> Result<Events<'_>, ApiError> {
     let member = state.member()?;
     Ok(Events { mesh: &member.mesh, arrival: &member.arrival, ledger: state.ledger().reader() })
 }
@@ -85,7 +85,7 @@ fn check_login_event(state: &ApiState, signed: &SignedEvent) -> Result<(), ApiEr
     )))
 }
 
-pub(super) fn signed_event(body: &HexBody) -> Result<SignedEvent, ApiError> {
+fn signed_event(body: &HexBody) -> Result<SignedEvent, ApiError> {
     decode(&unhex("hex", &body.hex)?, EVENT_BYTES_MAX)
         .map_err(|error| ApiError::bad_request(format!("`hex` is not a signed event: {}", sentence(&error))))
 }
@@ -169,9 +169,9 @@ fn missing(id: EventId) -> ApiError {
     ))
 }
 
-pub(super) fn problem(error: &EventError) -> ApiError {
+fn problem(error: &EventError) -> ApiError {
     match error {
-        EventError::EmptySet | EventError::NoSubscriber | EventError::NoProgram => {
+        EventError::EmptySet | EventError::NoSubscriber | EventError::NotAttached(_) => {
             ApiError::no_agents_match(sentence(error))
         }
         EventError::UnknownValue { .. }
@@ -190,8 +190,6 @@ pub(super) fn problem(error: &EventError) -> ApiError {
             ApiError::unavailable(sentence(error))
         }
         EventError::State(_) => ApiError::internal(error),
-        EventError::Event(_) | EventError::CouncilQuestion(_) | EventError::TooFarAhead { .. } => {
-            ApiError::refused(sentence(error))
-        }
+        EventError::Event(_) | EventError::TooFarAhead { .. } => ApiError::refused(sentence(error)),
     }
 }

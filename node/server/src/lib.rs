@@ -38,7 +38,6 @@ mod conflicts;
 mod connections;
 mod conversations;
 mod cors;
-mod councils;
 mod dashboard;
 mod data_sets;
 mod dry_run;

@@ -163,7 +163,7 @@ fn attached_routes() -> Routes {
 }
 
 fn event_routes() -> Routes {
-    super::councils::routes()
+    Routes::new()
         .post("/v1/events/plan", events::plan, "Plan an event and get its earliest feasible T")
         .get("/v1/events", events::list, "List events started on this node, newest first")
         .post("/v1/events", events::start, "Start a signed event")

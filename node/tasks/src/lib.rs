@@ -42,7 +42,6 @@
 pub mod attached;
 mod back_off;
 pub mod checkpoints;
-mod councils;
 mod data_sets;
 mod diagnosis;
 mod executor;

@@ -14,7 +14,6 @@ mod chaos;
 mod clients;
 mod concurrent_payments;
 mod conflicts;
-mod council;
 mod dashboard;
 mod edge_cases;
 mod fixtures;

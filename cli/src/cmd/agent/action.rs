@@ -8,13 +8,12 @@ use mesh30k_api::subscribers::ReportState;
 use mesh30k_api::work::FailRequest;
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_tasks::attached::one_line;
-use mesh30k_tasks_core::attached::EventTarget;
 use mesh30k_types::output::Exit;
 
 use super::attempt::Attempt;
 use super::gate::{Gate, NoStart};
 use super::person::Person;
-use super::program::{Program, last_line};
+use super::program::{EventTarget, Program, last_line};
 
 /// The exit code with which a program states a conflict: `EX_TEMPFAIL` of sysexits.h.
 const CONFLICT_EXIT_CODE: i32 = 75;

@@ -14,6 +14,7 @@ use std::{env, thread};
 use anyhow::{Context as _, Result};
 use mesh30k_api::tokens::API_TOKEN_VARIABLE;
 use mesh30k_api::work::{DoneRequest, FailRequest, STATE_BYTES_MAX, STDERR_BYTES_MAX};
+use mesh30k_arrival_core::event::EventId;
 use mesh30k_client::ssh_agent::SOCKET_VARIABLE;
 use mesh30k_keys::keystore::PASSPHRASE_VARIABLE;
 use mesh30k_ledger::types::Hash;
@@ -21,7 +22,7 @@ use mesh30k_models::upstream::API_KEY_VARIABLE;
 use mesh30k_platform::process::own_executable;
 use mesh30k_runtime::supervise::die_with_parent;
 use mesh30k_tasks::attached::one_line;
-use mesh30k_tasks_core::attached::{EventTarget, OUTPUT_BYTES_MAX, Offer, OfferKind};
+use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Offer};
 use mesh30k_tokens::contains_token;
 use mesh30k_types::output::Exit;
 use rustix::fs::{Access, access};
@@ -62,6 +63,14 @@ pub(super) struct Program {
     reaper: Option<PathBuf>,
     /// If set, each run has its own working directory, with links to the entries of this one.
     mirrored: Option<PathBuf>,
+}
+
+/// The event that an action belongs to.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EventTarget {
+    pub(super) id: EventId,
+    /// The target time T on this machine's clock, in microseconds since the Unix epoch.
+    pub(super) at_us: i64,
 }
 
 /// Why a program runs.
@@ -131,14 +140,13 @@ impl Run {
             let stdout = String::from_utf8_lossy(&stdout[stdout.len().saturating_sub(STDERR_BYTES_MAX)..]).into_owned();
             return Err(FailRequest { exit_code, stdout, ..FailRequest::permanent(String::from_utf8_lossy(&stderr)) });
         }
-        let output = if offer.kind == OfferKind::Question { question_answer(&stdout)? } else { stdout };
         let unfit = |_| {
             FailRequest::retryable(format!(
                 "the program's state file must be UTF-8 text of at most {STATE_BYTES_MAX} bytes"
             ))
         };
         *attempt.state() = dir.read_state().map_err(unfit)?;
-        Ok(DoneRequest { output, usage: None, stderr: String::from_utf8_lossy(&stderr).into_owned() })
+        Ok(DoneRequest { output: stdout, usage: None, stderr: String::from_utf8_lossy(&stderr).into_owned() })
     }
 }
 
@@ -169,15 +177,6 @@ fn hash_file(path: &Path) -> Result<Hash> {
     let mut bytes = file.metadata()?.len().to_le_bytes().to_vec();
     file.take(FINGERPRINT_BYTES_MAX).read_to_end(&mut bytes)?;
     Ok(Hash::of(&bytes))
-}
-
-/// Returns a program's stdout as the answer to a question: non-empty text without trailing newlines.
-fn question_answer(stdout: &[u8]) -> Result<Vec<u8>, FailRequest> {
-    match std::str::from_utf8(stdout) {
-        Ok("") => Err(FailRequest::permanent("the program printed nothing")),
-        Ok(text) => Ok(text.trim_end_matches('\n').into()),
-        Err(_) => Err(FailRequest::permanent("the answer to a question must be UTF-8 text")),
-    }
 }
 
 impl Program {

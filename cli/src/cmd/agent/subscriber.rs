@@ -18,12 +18,13 @@ use mesh30k_arrival_core::event::EventId;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::{AgentId, SpanMs};
 use mesh30k_runtime::clock::{monotonic, wall_us};
-use mesh30k_tasks_core::attached::{EventTarget, payload};
+use mesh30k_tasks_core::attached::payload;
 use parking_lot::Mutex;
 
 use super::action::{Actor, Step};
 use super::attempt::Attempt;
 use super::gate::{self, Gate, GateControl, NoStart};
+use super::program::EventTarget;
 use super::serve::{REQUEST_TIMEOUT, RETRY_PAUSE, is_transient};
 use crate::output::note;
 

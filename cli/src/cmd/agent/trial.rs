@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use mesh30k_api::agents::{AttachedRow, TrialAnswer, TrialRequest};
-use mesh30k_api::councils::CouncilRequest;
 use mesh30k_api::mesh::AgentRow;
+use mesh30k_client::ApiClient;
 use mesh30k_client::operations::{FOUND_MAX, FindRequest, find};
-use mesh30k_client::{ApiClient, councils};
 use mesh30k_ledger::types::Capabilities;
 use mesh30k_plans_core::action::{Action, Hazard};
 use mesh30k_plans_core::catalog::Catalog;
@@ -74,11 +73,6 @@ pub(super) fn introduce(
     let readiness = wait_listed(owner, row)?;
     let Some(input) = input else { return Ok(readiness) };
     run(owner, row, input)?;
-    // A resident program could treat the trial question as real and change its state. A person is asked once.
-    // A model may think for minutes, or serve only embeddings.
-    if !definition.resident && !definition.person && definition.model.is_none() {
-        run_trial_question(owner, row, input);
-    }
     Ok(readiness)
 }
 
@@ -134,25 +128,6 @@ fn run(owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<()> {
         if answer.price_uftns.is_zero() { String::new() } else { format!("; {} not charged", answer.price_uftns) };
     announce(format!("  took     {}{cost}", millis(answer.wall_us)));
     Ok(())
-}
-
-/// Runs one trial question. Errors are printed but not returned, because the trial task has already shown that the
-/// agent works.
-fn run_trial_question(owner: &ApiClient, row: &AttachedRow, input: &str) {
-    announce(format!("  council  {}", ask_council(owner, row, input).unwrap_or_else(|error| error.to_string())));
-}
-
-/// Runs the trial question, which is a council (commit-reveal poll) with this agent as its only member.
-fn ask_council(owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<String> {
-    let request = CouncilRequest { question: input.to_owned(), agents: vec![row.agent], ..CouncilRequest::default() };
-    let report = councils::wait(owner, councils::convene_own(owner, &request)?.council)?;
-    let member = report.members.first().context("the agent was not included in the trial question")?;
-    let (ready_us, revealed_us) = member.ready_us.zip(member.revealed_us).context(member.state)?;
-    Ok(format!(
-        "ready {} before T, revealed {} after it",
-        millis(ready_us.unsigned_abs()),
-        millis(revealed_us.unsigned_abs())
-    ))
 }
 
 fn shown(text: &str) -> String {

@@ -46,9 +46,9 @@ pub enum Permission {
     FindOwner,
     /// Read what every member knows. It needs a token only on a node that is behind a proxy.
     ReadMesh,
-    /// Read and cancel tasks, and read councils. A spending token sees only its own tasks.
+    /// Read and cancel tasks. A spending token sees only its own tasks.
     FollowWork,
-    /// Use models, conversations, councils of the node's agents, and MCP.
+    /// Use models, conversations and MCP.
     Ask,
     /// Check and store plans, which does not run them.
     ProposePlans,

@@ -90,7 +90,6 @@ pub const ROUTES: &[(Permission, &[&str])] = &[
     (
         Permission::FollowWork,
         &[
-            "GET /v1/councils/{id}",
             "GET /v1/tasks",
             "POST /v1/tasks/cancel",
             "GET /v1/tasks/{id}",
@@ -120,7 +119,6 @@ pub const ROUTES: &[(Permission, &[&str])] = &[
             "GET /v1/conversations/{name}/transcript",
             "POST /v1/conversations/{name}/turns",
             "POST /v1/conversations/{name}/unpin",
-            "POST /v1/councils/own",
             "POST /mcp",
             "GET /openai/v1/models",
             "GET /openai/v1/models/{*id}",
@@ -164,8 +162,6 @@ pub const ROUTES: &[(Permission, &[&str])] = &[
             "GET /v1/agents",
             "GET /v1/agents/{id}/log",
             "POST /v1/ask",
-            "POST /v1/councils",
-            "POST /v1/councils/plan",
             "GET /v1/events",
             "POST /v1/events",
             "POST /v1/events/plan",
@@ -222,7 +218,6 @@ pub const ROUTES: &[(Permission, &[&str])] = &[
             "POST /v1/conflicts/resolutions",
             "GET /v1/conflicts/{id}",
             "GET /v1/contexts",
-            "POST /v1/councils/verify",
             "GET /v1/data-sets",
             "POST /v1/data-sets",
             "POST /v1/data-sets/{name}/remove",

@@ -9,7 +9,6 @@
 //! - [`event`] chooses T, dispatches the event earlier to slow agents, hedges with standbys and aggregates the results.
 //! - [`hosted`] runs on the host. It starts each agent's work and releases the result at T.
 //! - [`quorum`] turns the counts of ready, conflicting and pending agents into a decision.
-//! - [`council`] runs a commit-reveal round on top of events.
 //!
 //! Every state machine takes `now` and an input, and returns actions. None reads a clock, opens a socket or generates
 //! random numbers. `mesh30k-arrival` drives them in a node, and `mesh30k-sim` drives the same code in virtual time.
@@ -26,7 +25,6 @@
 #![cfg_attr(not(test), deny(clippy::arithmetic_side_effects, clippy::indexing_slicing))]
 
 pub mod clock;
-pub mod council;
 pub mod delay;
 pub mod event;
 pub mod hosted;

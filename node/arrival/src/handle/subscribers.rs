@@ -1,12 +1,13 @@
 //! `ArrivalHandle` methods for the programs of subscribers. A request is one input, however many agents it covers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_arrival_core::hosted::{Report, SessionId};
 use tokio::sync::oneshot;
 
 use super::super::host::SubscriberInput;
-use super::super::programs::{DeliveredNotice, SubscriberError};
+use super::super::programs::{DeliveredNotice, Programs, SubscriberError};
 use super::super::thread::Input;
 use super::ArrivalHandle;
 
@@ -30,6 +31,11 @@ impl Drop for OpenPoll<'_> {
 }
 
 impl ArrivalHandle {
+    /// Connects the attached programs so that events can reach them. Later calls are ignored.
+    pub fn set_programs(&self, programs: Arc<dyn Programs>) {
+        drop(self.0.shared.programs.set(programs));
+    }
+
     /// Waits up to `wait` for a session's notices after number `after`. A newer poll of the session ends this one.
     ///
     /// # Errors

@@ -15,7 +15,7 @@ use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, ChainId, ClusterId, Hash, NodeId, SectorId};
 use mesh30k_membership_core::fencing::FencingToken;
-use mesh30k_membership_core::health::{HealthView, Mode};
+use mesh30k_membership_core::health::HealthView;
 use mesh30k_membership_core::lead::{Lease, LeaseError, LeaseTable, Tenure};
 use mesh30k_membership_core::sli::EventOutcome;
 use mesh30k_p2p::PeerId;
@@ -58,10 +58,10 @@ pub(super) fn cluster_of(agent: u64) -> ClusterId {
 }
 
 /// A static mesh view. Nodes 2, 3 and 1 lead clusters 0-0, 0-1 and 1-0. Nodes 1 and 2 coordinate sectors 0 and 1.
-pub(super) struct FixedView(LeaseTable, Peers, Arc<HealthView>);
+pub(super) struct FixedView(LeaseTable, Peers);
 
 impl FixedView {
-    fn new(peers: Peers, health: Arc<HealthView>) -> Self {
+    fn new(peers: Peers) -> Self {
         let mut table = LeaseTable::new();
         for (agent, lead, index) in [(3, 2, 1), (1, 3, 2), (2, 1, 3)] {
             let lease = Lease {
@@ -74,7 +74,7 @@ impl FixedView {
             };
             table.follow(lease).unwrap();
         }
-        Self(table, peers, health)
+        Self(table, peers)
     }
 }
 
@@ -100,7 +100,7 @@ impl MeshView for FixedView {
     }
 
     fn health(&self) -> Arc<HealthView> {
-        self.2.clone()
+        Arc::default()
     }
 
     fn check_lead(&self, cluster: ClusterId, node: NodeId, tenure: Tenure, now: TimeUs) -> Result<(), LeaseError> {
@@ -188,7 +188,6 @@ pub(super) struct Trio {
     pub(super) rules: Arc<Mutex<Rules>>,
     peers: Peers,
     roster: SharedRoster,
-    health: Arc<HealthView>,
     sent_down: Arc<AtomicU64>,
     metrics: Vec<Metrics>,
 }
@@ -207,12 +206,6 @@ fn replay() -> Arc<Replay> {
 
 impl Trio {
     pub(super) fn start() -> Self {
-        Self::in_mode(None)
-    }
-
-    pub(super) fn in_mode(mode: Option<Mode>) -> Self {
-        let mut health = HealthView::default();
-        health.mode = mode;
         let peers = Peers::default();
         let shared = SharedRoster::default();
         shared.store(roster());
@@ -223,15 +216,7 @@ impl Trio {
             anchor: NodeId(1),
         }));
         let metrics = (1..=NODES).map(|_| Metrics::new().unwrap()).collect();
-        let mut trio = Self {
-            nodes: Vec::new(),
-            rules,
-            peers,
-            roster: shared,
-            health: Arc::new(health),
-            sent_down: Arc::default(),
-            metrics,
-        };
+        let mut trio = Self { nodes: Vec::new(), rules, peers, roster: shared, sent_down: Arc::default(), metrics };
         trio.nodes = (1..).zip(&trio.metrics).map(|(node, metrics)| trio.start_node(node, metrics.clone())).collect();
         trio
     }
@@ -249,7 +234,7 @@ impl Trio {
             context: context(),
             key: Arc::new(move || Arc::new(host_key(node))),
             roster: self.roster.clone(),
-            view: Arc::new(FixedView::new(self.peers.clone(), self.health.clone())),
+            view: Arc::new(FixedView::new(self.peers.clone())),
             link: Box::new(DirectLink { me, peers: self.peers.clone(), sent_down: self.sent_down.clone() }),
             clock: ArrivalClock::new(|wall_us| Now {
                 wall_us,

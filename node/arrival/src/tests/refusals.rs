@@ -1,7 +1,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_api::councils::CouncilPlan;
 use mesh30k_api::events::{PlanRequest, Recipient};
 use mesh30k_arrival_core::event::{
     AgentAnswer, AggregatedAck, AnswerBody, DownMessage, Event, EventId, EventKind, HostReply, InvalidEvent,
@@ -11,7 +10,6 @@ use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, Scope, SectorId};
 use mesh30k_membership_core::fencing::FencingToken;
-use mesh30k_membership_core::health::Mode;
 use mesh30k_membership_core::lead::{Rank, Tenure};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_types::time::TimeUs;
@@ -378,12 +376,4 @@ async fn invalid_answers_are_counted_in_metrics() {
     let text = trio.metrics(2);
     let faults: Vec<&str> = text.lines().filter(|line| line.contains("lead_")).collect();
     panic!("{wanted:?} are not in {faults:?}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn emergency_mode_allows_councils() {
-    let trio = Trio::in_mode(Some(Mode::Emergency));
-    let lead_us = 30_000_000;
-    let plan = CouncilPlan { convener: NodeId(1), agents: vec![AgentId(AGENTS)], at_us: wall_us() + lead_us, lead_us };
-    trio.nodes[0].convene(plan.event("Now?", &[0; 32]).sign(&context(), &operator())).await.unwrap();
 }

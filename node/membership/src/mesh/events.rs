@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use mesh30k_api::councils::CouncilRequest;
 use mesh30k_api::events::{PlanAnswer, PlanRequest};
 use mesh30k_arrival::{Admission, ArrivalHandle, Directory, DirectoryEntry, EventError};
 use mesh30k_arrival_core::event::{EventId, SignedEvent};
@@ -33,8 +32,26 @@ impl Events<'_> {
     /// # Errors
     /// See [`ArrivalHandle::plan`].
     pub async fn plan(&self, request: &PlanRequest) -> Result<PlanAnswer, EventError> {
+        use EventError::{MinimumTooHigh, NoSubscriber, NotReady, NotSubscribed, UnknownName};
         self.mesh.await_failover(request).await;
-        self.with_directory(|directory| self.arrival.plan(request, directory)).await
+
+        // Retry while a refusal may come from a registry that is a heartbeat behind.
+        let deadline = Instant::now() + ATTACH_WAIT;
+        loop {
+            let directory = self.directory().await?;
+            if Instant::now() >= deadline {
+                return self.arrival.plan(request, directory).await;
+            }
+            if !self.has_newcomer(&directory) {
+                match self.arrival.plan(request, directory).await {
+                    Err(NoSubscriber | UnknownName(_) | NotSubscribed(_) | MinimumTooHigh { .. }) => {}
+                    // A new mesh is ready shortly before its coordinator first reports lead times.
+                    Err(NotReady { .. }) => {}
+                    result => return result,
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Starts an event, and records the names that its agents have now.
@@ -49,45 +66,6 @@ impl Events<'_> {
             Err(error) => tracing::warn!(%id, %error, "the event's report will have ids instead of names"),
         }
         Ok(id)
-    }
-
-    /// Replaces the names in a council request with ids.
-    ///
-    /// # Errors
-    /// Fails if a recipient matches no attached agent.
-    pub async fn resolve_council(&self, mut request: CouncilRequest) -> Result<CouncilRequest, EventError> {
-        let recipients = std::mem::take(&mut request.to);
-        if !recipients.is_empty() {
-            let resolve = |directory: Directory| {
-                std::future::ready(directory.resolve(&self.mesh.roster(), &recipients, Capabilities::ATTACHED))
-            };
-            request.agents.extend(self.with_directory(resolve).await?);
-        }
-        Ok(request)
-    }
-
-    /// Runs `attempt`, and repeats it while its refusal may come from a registry that is a heartbeat behind.
-    async fn with_directory<T, F>(&self, attempt: impl Fn(Directory) -> F) -> Result<T, EventError>
-    where
-        F: Future<Output = Result<T, EventError>>,
-    {
-        use EventError::{MinimumTooHigh, NoSubscriber, NotReady, NotSubscribed, UnknownName};
-        let deadline = Instant::now() + ATTACH_WAIT;
-        loop {
-            let directory = self.directory().await?;
-            if Instant::now() >= deadline {
-                return attempt(directory).await;
-            }
-            if !self.has_newcomer(&directory) {
-                match attempt(directory).await {
-                    Err(NoSubscriber | UnknownName(_) | NotSubscribed(_) | MinimumTooHigh { .. }) => {}
-                    // A new mesh is ready shortly before its coordinator first reports lead times.
-                    Err(NotReady { .. }) => {}
-                    result => return result,
-                }
-            }
-            sleep(POLL_INTERVAL).await;
-        }
     }
 
     /// Returns whether a program of a connected host in this node's sectors lacks a current heartbeat or a lead.

@@ -78,11 +78,8 @@ impl Model {
         let text = match (offer.endpoint, offer.kind) {
             (Some(endpoint), _) => return self.proxy(endpoint, &offer.input, call),
             (None, OfferKind::Trial) => self.trial(offer, call)?,
-            (None, OfferKind::Task | OfferKind::Question) => self.chat(offer, call)?,
+            (None, OfferKind::Task) => self.chat(offer, call)?,
         };
-        if offer.kind == OfferKind::Question && text.content.is_empty() {
-            return Err(FailRequest::permanent("the model's answer has no text"));
-        }
         Ok(DoneRequest { usage: text.usage, ..DoneRequest::new(text.content.into_bytes()) })
     }
 

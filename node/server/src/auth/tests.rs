@@ -61,7 +61,7 @@ fn writes_and_task_data_need_a_token_on_loopback() {
     let folder = tempfile::tempdir().unwrap();
     let open = admitted(&auth(&folder), &[]);
     assert!(open.contains(&"GET /v1/status".to_owned()));
-    let private = ["tasks", "calls", "blobs", "agents", "reviews", "councils", "events", "tokens", "conversations"];
+    let private = ["tasks", "calls", "blobs", "agents", "reviews", "events", "tokens", "conversations"];
     let private = [private.as_slice(), &["plans", "runs", "jobs"]].concat();
     for route in open {
         assert!(route.starts_with("GET ") && !route.contains("/openai") && !route.contains("/signer"), "{route}");
@@ -145,7 +145,6 @@ fn spending_and_login_tokens_can_do_less_than_the_owner_token() {
         "/openai/v1/rerank",
         "/openai/v1/responses",
         "/v1/calls",
-        "/v1/councils/own",
         "/v1/tasks/cancel",
         "/v1/tasks/{id}/cancel",
     ];

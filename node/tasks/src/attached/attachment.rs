@@ -43,7 +43,7 @@ pub enum Origin {
     Trial,
     /// The agent's owner.
     Owner,
-    /// The account that requested the task or authorised the event.
+    /// The account that requested the task.
     Account(AccountId),
     /// This node, which asks the agent to check another agent's answer.
     Check,
@@ -78,9 +78,6 @@ pub(super) struct Attachment {
     pub(super) failure: Option<String>,
     pub(super) model_report: Option<ModelReport>,
     jobs: BTreeMap<LeaseId, OpenJob>,
-    /// Hash of the last job's input, if that job was a trial task. An event of the owner that directly follows it with
-    /// the same input is the trial event.
-    last_trial: Option<Hash>,
 }
 
 impl Origin {
@@ -99,7 +96,7 @@ pub fn one_line(text: &str) -> String {
 
 /// Returns the message for a caller of a subscriber without slots.
 pub(crate) fn takes_no_jobs(name: AgentName) -> String {
-    format!("{name} only acts on events, and takes no tasks or questions; use `mesh30k event broadcast --to {name}`")
+    format!("{name} only acts on events, and takes no tasks; use `mesh30k event broadcast --to {name}`")
 }
 
 impl Attachment {
@@ -117,7 +114,6 @@ impl Attachment {
             failure: None,
             model_report: None,
             jobs,
-            last_trial: None,
         }
     }
 
@@ -132,7 +128,7 @@ impl Attachment {
 
     /// Queues a job.
     pub(super) fn offer(&mut self, now_us: u64, id: LeaseId, offer: Offer, origin: Origin) -> Result<(), WorkError> {
-        // A spending token can cause output checks, councils and model calls, and must not reach a tool through them.
+        // A spending token can cause output checks and model calls, and must not reach a tool through them.
         let is_plain_task = offer.kind == OfferKind::Task && offer.endpoint.is_none() && origin != Origin::Check;
         if !self.registration.declared.tools.is_empty() && !is_plain_task {
             let reason = "this agent is an MCP server, and takes only tasks and the calls of plans".to_owned();
@@ -141,13 +137,8 @@ impl Attachment {
         if origin != Origin::Check && !self.breaker.admits(now_us, self.worker.queue_depth()) {
             return Err(WorkError::BreakerOpen);
         }
-        let is_trial_event = (origin, offer.kind) == (Origin::Owner, OfferKind::Question)
-            && self.last_trial == Some(Hash::of(&offer.input));
         let key = offer.key;
-        let trial = (origin == Origin::Trial).then(|| Hash::of(&offer.input));
         self.worker.offer(now_us, id, offer)?;
-        self.last_trial = trial;
-        let origin = if is_trial_event { Origin::Trial } else { origin };
         self.jobs.insert(
             id,
             OpenJob {
@@ -235,7 +226,6 @@ impl Attachment {
         let row = |(id, offer): (LeaseId, &Offer)| {
             let OpenJob { origin, asked, .. } = *self.jobs.get(&id)?;
             let shown = offer.input.get(..QUESTION_BYTES_MAX).unwrap_or(&offer.input);
-            let target = offer.event.map(|event| TimeMs(event.at_us.unsigned_abs() / 1_000));
             Some(ReviewRow {
                 id,
                 agent,
@@ -245,7 +235,7 @@ impl Attachment {
                 text: String::from_utf8_lossy(shown).into_owned(),
                 is_truncated: shown.len() < offer.input.len(),
                 asked,
-                deadline: target.into_iter().chain(declared.timeout_ms.map(|ms| asked.plus_ms(ms))).min(),
+                deadline: declared.timeout_ms.map(|ms| asked.plus_ms(ms)),
             })
         };
         self.worker.unfinished().filter_map(row).collect()
@@ -343,18 +333,11 @@ mod tests {
     }
 
     #[test]
-    fn only_the_trial_task_and_its_event_are_trials() {
+    fn origin_decides_whether_a_job_is_a_trial() {
         let mut it = person();
-        let jobs = [
-            (OfferKind::Trial, Origin::Trial, "hello", true),
-            (OfferKind::Question, Origin::Owner, "hello", true),
-            (OfferKind::Question, Origin::Owner, "hello", false),
-            (OfferKind::Trial, Origin::Trial, "hello", true),
-            (OfferKind::Question, Origin::Owner, "other", false),
-        ];
-        for (number, (kind, origin, input, is_trial)) in (1..).zip(jobs) {
-            it.offer(0, LeaseId(number), Offer::new(kind, Hash::ZERO, input.into()), origin).unwrap();
-            assert_eq!(it.is_trial(LeaseId(number)), is_trial, "job {number}");
+        for (id, origin, is_trial) in [(LeaseId(1), Origin::Trial, true), (LeaseId(2), Origin::Owner, false)] {
+            it.offer(0, id, Offer::new(OfferKind::Trial, Hash::ZERO, "hello".into()), origin).unwrap();
+            assert_eq!(it.is_trial(id), is_trial, "job {id}");
         }
     }
 
@@ -363,7 +346,7 @@ mod tests {
         let mut it = person();
         let ids = [LeaseId(1), LeaseId(2)];
         for id in ids {
-            it.offer(0, id, Offer::new(OfferKind::Question, Hash::ZERO, "?".into()), Origin::Owner).unwrap();
+            it.offer(0, id, Offer::new(OfferKind::Trial, Hash::ZERO, "?".into()), Origin::Owner).unwrap();
             it.worker.lease(0).unwrap();
         }
         let terminal = |it: &mut Attachment, id| it.worker.finish(1, id, Ok(("terminal".into(), None))).is_ok();

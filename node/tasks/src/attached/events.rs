@@ -1,5 +1,4 @@
-//! Connects attached programs to the arrival thread. A council's question becomes a job. An action becomes notices,
-//! which use no job slot and no lease.
+//! Connects attached programs to the arrival thread. An action becomes notices, which use no job slot and no lease.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -8,14 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::subscribers::{Notice, NoticeKind, NoticesRequest};
-use mesh30k_arrival::{ArrivalHandle, CouncilWork, DeliveredNotice, Program, Programs, StagedContext, SubscriberError};
-use mesh30k_arrival_core::council::{ModelUse, PreparedAnswer};
+use mesh30k_arrival::{ArrivalHandle, DeliveredNotice, Programs, StagedContext, SubscriberError};
 use mesh30k_arrival_core::event::{Event, EventId, Miss, MissReason, SignedEvent};
 use mesh30k_arrival_core::hosted::{Handler, Instruction, LATE_MAX_US, SessionId};
-use mesh30k_ledger::types::{AccountId, AgentId, Hash, Skill};
-use mesh30k_runtime::clock::system_ahead_us;
+use mesh30k_ledger::types::{AccountId, AgentId, Hash};
+use mesh30k_runtime::clock::{monotonic_us, system_ahead_us};
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::attached::{Done, Offer, Usage, WorkError, payload};
+use mesh30k_tasks_core::attached::payload;
 use mesh30k_tokens::id_of;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -23,7 +21,7 @@ use tokio::time::timeout;
 
 use super::handle::POLL_INTERVAL;
 use super::subscriptions::EventPoll;
-use super::{Attached, Origin, PreparedContext};
+use super::{Attached, PreparedContext};
 
 /// Returns the id of the session that a process with this token calls `name`.
 #[must_use]
@@ -124,46 +122,7 @@ impl StagedContext for EventContext {
 
 impl Programs for EventPrograms {
     fn is_connected(&self, agent: AgentId) -> bool {
-        self.attached.work_us(agent).is_some()
-    }
-
-    fn program(&self, agent: AgentId) -> Option<Program> {
-        self.attached.check_answers_text(agent).ok()?;
-        let (_, p95_us) = self.attached.work_us(agent)?;
-        let name = self.attached.row(agent).filter(|row| row.tools == 0 && row.slots > 0)?.name.to_string();
-        Some(Program { name, work_us: i64::try_from(p95_us).unwrap_or(i64::MAX) })
-    }
-
-    fn allows(&self, agent: AgentId, caller: &AccountId) -> bool {
-        self.attached.allows(agent, caller)
-    }
-
-    fn offer(&self, work: CouncilWork) -> Result<(), MissReason> {
-        let CouncilWork { participant, caller, input, target_us, mut wanted } = work;
-        let question_bytes = input.len();
-        let is_model = self.attached.row(participant.agent).is_some_and(|row| row.skill == Skill::Infer);
-        let parameters = self.attached.parameters(participant.agent);
-        let prepare = move |done: Done| {
-            let Usage { prompt_tokens, completion_tokens } =
-                Usage::plausible(done.usage, question_bytes, done.output.len());
-            let model = is_model.then_some(ModelUse { prompt_tokens, completion_tokens, parameters });
-            String::from_utf8(done.output).ok().map(|text| PreparedAnswer { text, model })
-        };
-        let offer = Offer::of_event(participant.event, target_us, input);
-        let origin = Origin::of(caller);
-        let offered = self.attached.offer(participant.agent, offer, origin);
-        let mut pending =
-            offered.map_err(|error| if error == WorkError::Busy { MissReason::Busy } else { MissReason::NoProgram })?;
-        let arrival = self.arrival.clone();
-        let _entered = self.runtime.enter();
-        spawn("event-work", async move {
-            tokio::select! {
-                outcome = pending.outcome() => arrival.answer(participant, outcome.ok().and_then(prepare)),
-                // Dropping the offer cancels the work.
-                () = wanted.closed() => {}
-            }
-        });
-        Ok(())
+        self.attached.with(agent, |it| it.worker.is_present(monotonic_us())) == Some(true)
     }
 
     fn handler(&self, agent: AgentId, event: &Event, caller: &AccountId) -> Result<Handler, Miss> {

@@ -350,14 +350,6 @@ impl Attached {
         self.with_token(id_of(token), |it| it.registration.agent)
     }
 
-    /// Returns an agent's expected processing time in microseconds, as (median, 95th percentile).
-    ///
-    /// Returns `None` while its program is not connected.
-    #[must_use]
-    pub fn work_us(&self, agent: AgentId) -> Option<(u64, u64)> {
-        self.with(agent, |it| it.worker.is_present(monotonic_us()).then(|| it.work_us()))?
-    }
-
     /// Returns the status of an attached agent.
     #[must_use]
     pub fn row(&self, agent: AgentId) -> Option<AttachedRow> {

@@ -31,7 +31,7 @@ impl Attached {
         self.model(agent)?.parameters
     }
 
-    /// Fails for an embedding model or a reranker, which cannot answer a task or a council's question. The registry
+    /// Fails for an embedding model or a reranker, which cannot answer a task. The registry
     /// has no kinds, so a requester that asked for any model then tries another.
     pub(crate) fn check_answers_text(&self, agent: AgentId) -> Result<(), Failure> {
         match self.model(agent) {

@@ -117,8 +117,6 @@ fn absent_agents_confirm_nothing(ana: &Member, witness: &mut Witness) {
 fn waves_and_plans_act_once_and_questions_never(ana: &Member, witness: &Witness) {
     let before = witness.calls("act").len();
     ok(ana, "mesh30k event ask state --to lamp --priority 3");
-    exits(ana, 4, "mesh30k event council 'Is 91 prime?'", &["only models"]);
-    exits(ana, 4, "mesh30k event council 'Is 91 prime?' --to lamp,exits", &["answers questions"]);
     ok(ana, "mesh30k event cascade --mode wave --to lamp --priority 3");
     write(ana, "go.plan", r#"event.start(payload="p", to=["lamp"], sample=1);"#);
     ok(ana, "mesh30k plan run go.plan --yes");

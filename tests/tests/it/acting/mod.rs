@@ -10,6 +10,7 @@ mod selection;
 mod soak;
 mod spread;
 mod subscriptions;
+mod timing;
 mod together;
 mod witness;
 

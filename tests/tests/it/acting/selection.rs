@@ -38,11 +38,5 @@ fn event_calls_only_selected_subscribers_and_only_once() {
     write(&ana, "go.plan", r#"event.start(payload="b", to=["camera", "broken"], min="100%");"#);
     let run = ok(&ana, "! mesh30k plan run go.plan --yes 2>&1");
     assert!(run.contains("the minimum is 2"), "{run}");
-
-    let oracle = start(&ana, "oracle", "exec mesh30k agent attach oracle --no-trial -- echo no");
-    oracle.wait_for("oracle is ready");
-    let council = start(&ana, "council", "mesh30k event council 'Ready?' --to oracle,camera --in 2s --own").ended();
-    let is_explained = |row: &str| row.contains("camera") && row.contains("takes no questions");
-    assert!(council.stdout.lines().any(is_explained), "{council:?}");
     assert_eq!(calls(), ["ff 00", "61", "62"]);
 }

@@ -3,10 +3,7 @@
 use std::{fs, thread};
 
 use mesh30k_api::agents::{AttachedRow, TrialAnswer, TrialRequest};
-use mesh30k_api::councils::CouncilRequest;
-use mesh30k_arrival_core::council::MemberState;
-use mesh30k_arrival_core::event::MissReason;
-use mesh30k_client::{ApiClient, councils};
+use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::mesh::TestMesh;
@@ -43,7 +40,7 @@ fn attached_programs_behave_like_local_ones() {
     for signal in [Signal::INT, Signal::KILL] {
         stopped_program_gets_sigterm_then_sigkill(&host, signal);
     }
-    allowlist_holds_for_tasks_and_councils(&mut mesh, &host, &remote);
+    allowlist_holds_for_tasks(&mut mesh, &host, &remote);
     super::saved::saved_agents_follow_their_node(&mut mesh, 2, &host.shell);
 }
 
@@ -205,7 +202,7 @@ fn login_has_limits_and_its_own_task_ids(owner: &ApiClient, node: NodeId) {
     assert!(refusal.contains("already in use"), "{refusal}");
 }
 
-fn delegates_are_not_the_owner(host: &Host, private: &AttachedRow) {
+fn delegates_are_not_the_owner(host: &Host) {
     let issue = |path: &str, request: Value| {
         let made: Value = host.owner.post(path, &request).unwrap();
         host.owner.clone().with_token(made["token"].as_str().unwrap())
@@ -229,15 +226,9 @@ fn delegates_are_not_the_owner(host: &Host, private: &AttachedRow) {
         let retried = login.post::<_, Value>(&format!("/v1/tasks/{id}/retry"), &json!({}));
         assert!(retried.unwrap_err().to_string().contains("a dashboard login cannot repeat"));
     }
-    let request = CouncilRequest { question: "?".to_owned(), agents: vec![private.agent], ..CouncilRequest::default() };
-    assert!(councils::convene_own(&guest, &request).is_err());
-    let shared = host.row("shared").agent;
-    let mixed = CouncilRequest { agents: vec![private.agent, shared], ..request };
-    let plan = || councils::plan(&login, &mixed).map_err(|error| error.to_string());
-    assert_eq!(wait_until("the council is planned", OUTCOME_TIMEOUT, plan).agents, [shared]);
 }
 
-fn allowlist_holds_for_tasks_and_councils(mesh: &mut TestMesh, host: &Host, remote: &Shell) {
+fn allowlist_holds_for_tasks(mesh: &mut TestMesh, host: &Host, remote: &Shell) {
     let operator = mesh.wallet("operator", 1);
     let _private = host.attach("private", "--allow owner", "echo called >> calls; echo yes");
     let accounts = format!("--allow {} --allow {}", operator.account(), host.row("private").owner);
@@ -251,16 +242,7 @@ fn allowlist_holds_for_tasks_and_councils(mesh: &mut TestMesh, host: &Host, remo
 
     let refused = remote.run(&["run", &private.full_name(), "--text", "?", "--timeout", "20s"]);
     assert_eq!(refused.code, Some(125), "{refused:?}");
-    let agents = vec![private.agent, shared.agent];
-    let request = CouncilRequest { question: "?".to_owned(), agents, ..CouncilRequest::default() };
-    let council = councils::convene(&operator, None, &request).unwrap().council;
-    let members = councils::wait(operator.client(), council).unwrap().members;
-    let is_refused = |agent| {
-        members.iter().find(|member| member.agent == agent).unwrap().state
-            == MemberState::Absent(MissReason::NotAllowed)
-    };
-    assert!(is_refused(private.agent) && !is_refused(shared.agent), "{members:?}");
-    delegates_are_not_the_owner(host, &private);
+    delegates_are_not_the_owner(host);
     nested_call_is_not_the_owners(host);
     host_refuses_the_token_of_another_node(host, remote, &mesh.api(1).as_owner().unwrap());
     login_cannot_pin_a_short_name(&shared, remote, &mesh.api(1).as_owner().unwrap());

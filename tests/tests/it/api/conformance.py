@@ -15,7 +15,7 @@ import schemathesis
 URL, EXAMPLES, SEED = sys.argv[1:]
 TIMEOUT_S = 60
 # things.sh creates none of these objects, so schemathesis tests only their error responses.
-NOT_MADE = {"/v1/conflicts/{id}", "/v1/councils/{id}", "/v1/calls/{id}", "/v1/canaries/{id}"}
+NOT_MADE = {"/v1/conflicts/{id}", "/v1/calls/{id}", "/v1/canaries/{id}"}
 NAMES = {"1", "61", "latest", "global", "made", "refused", "tiny", *re.findall(r"ftns1\w+|[0-9a-f]{32,64}", Path("things.stdout").read_text())}
 ACCOUNT = min(name for name in NAMES if name.startswith("ftns1"))
 QUERIES = {

@@ -128,15 +128,6 @@ fn guide_works(shell: &Shell) {
     }
     assert!(!said.contains("hunter2") && !said.contains("This is confidential"), "{said}");
 
-    let agent = serde_json::from_str::<AttachedRow>(&shell.run_ok("--json agent show echo")).unwrap().agent;
-    let council = |question: &str| {
-        shell
-            .run(&["--json", "event", "council", question, "--own", "--to", &agent.to_string()])
-            .stdout
-            .matches(question)
-            .count()
-    };
-    assert!(council("pg://app:hunter2@db") < council("Is it safe?"), "a council reveals only the answer that passes");
     shell.run_ok("agent detach guard");
     let unchecked = shell.run(&["run", "echo", "--text", "hello"]);
     assert!(unwrapped(&unchecked.stderr).contains("the checking agent guard is not attached"), "{unchecked:?}");

@@ -1,8 +1,7 @@
 //! Every endpoint of the gateway across two nodes, with its errors, its bill and the requester's checks.
 
 use mesh30k_api::agents::AttachAnswer;
-use mesh30k_api::councils::CouncilRequest;
-use mesh30k_client::{ApiClient, councils};
+use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
 use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::guide;
@@ -129,8 +128,6 @@ fn models_are_chosen_by_kind(client: &Client, node: &ApiClient) {
         let output = client.shell.run(&command.split(' ').collect::<Vec<_>>());
         assert_has(&unwrapped(&output.stderr), &[words]);
     }
-    let council = CouncilRequest { question: "Is 91 prime?".to_owned(), ..CouncilRequest::default() };
-    assert!(!councils::plan(&owner, &council).unwrap().agents.contains(&attached.agent));
 }
 
 fn audio_endpoints_answer(client: &Client, server: &StandIn) {

@@ -43,7 +43,7 @@ fn members_need_no_keys_and_survive_move_and_restore() {
     cleo.wait_validators(3);
     says(&ben, "freeze --reason drill", 4, &["not an operator", "(ana)"]);
     says(&ben, "mesh member remove cleo", 4, &["not an operator", "(ana)"]);
-    says(&ben, "event council why", 4, &["--own"]);
+    says(&ben, "event broadcast why", 4, &["not an operator"]);
     let account = |name: &str| ben.shell.run_ok(&format!("wallet balance {name}")).split(' ').next().map(str::to_owned);
     assert_eq!(account("ana"), account("node:1"));
 

@@ -30,7 +30,6 @@ fn one_machine_is_a_complete_mesh() {
     ana.shell.run_ok("agent attach shout --save -- tr a-z A-Z");
     assert_eq!(ana.shell.run_ok("run shout --text two"), "TWO");
     ana.shell.run_ok("event ask state");
-    assert!(ana.shell.run_ok("event council ready? --to shout").contains("READY?"));
     ana.shell.run_ok("gov propose parameters margin hold_margin_ms=7");
     ana.shell.run_ok("gov vote 1 yes");
     ana.prints("gov info parameters", "hold_margin_ms 7");

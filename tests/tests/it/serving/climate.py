@@ -87,13 +87,6 @@ def urgent_purpose_overtakes_the_queue():
     assert all(answer.ok() for answer in answers) and answers[0].ended < answers[1].ended, answers
 
 
-def council_counts_its_carbon():
-    report = json.loads(user.run("event", "council", "Is 91 prime?", "--in", "2s", "--json"))
-    same(len(report["transcript"]["reveals"]), 3)
-    assert report["carbon_ug"] > 0, report
-    eventually("the ledger has the council", lambda: recorded("general-research", "carbon_ug"), report["carbon_ug"])
-
-
 with Lab() as lab:
     user = lab.add("ana", region="BD")
     clean = lab.add("ben", region="KE")
@@ -107,5 +100,4 @@ with Lab() as lab:
         green_takes_the_clean_grid_until_it_is_saturated,
         bills_equal_the_ledger,
         urgent_purpose_overtakes_the_queue,
-        council_counts_its_carbon,
     )

@@ -1,6 +1,7 @@
 //! Tests of the subprocess backend.
 
 use mesh30k_ledger::types::SpanMs;
+use mesh30k_tasks_core::attached::OfferKind;
 
 use super::super::attempt::ask;
 use super::*;
@@ -10,28 +11,20 @@ fn shell(script: &str) -> Program {
     Program { reaper: None, ..Program::find("sh", &["-c".to_owned(), script.to_owned()]).unwrap() }
 }
 
-fn answer(kind: OfferKind, script: &str) -> Answer {
-    shell(script).answer(&Offer::new(kind, Hash::ZERO, Vec::new()), &Attempt::begin(SpanMs(60_000)))
+fn answer(script: &str) -> Answer {
+    shell(script).answer(&Offer::new(OfferKind::Task, Hash::ZERO, Vec::new()), &Attempt::begin(SpanMs(60_000)))
 }
 
 #[test]
-fn tasks_return_bytes_and_questions_return_text() {
-    let output = |kind, script: &str| answer(kind, script).ok().map(|done| done.output);
-    for (script, of_task, of_question) in [
-        ("printf 'a\\n\\n'", b"a\n\n".to_vec(), Some(b"a".to_vec())),
-        ("printf '\\303'", vec![0o303], None),
-        ("true", Vec::new(), None),
-    ] {
-        assert_eq!(
-            [OfferKind::Task, OfferKind::Question].map(|kind| output(kind, script)),
-            [Some(of_task), of_question]
-        );
-    }
+fn tasks_return_bytes_unchanged() {
+    assert_eq!(answer("printf 'a\\n\\n'").unwrap().output, b"a\n\n");
+    assert_eq!(answer("printf '\\303'").unwrap().output, [0o303]);
+    assert_eq!(answer("true").unwrap().output, b"");
 }
 
 #[test]
 fn non_zero_exit_returns_code_and_end_of_stderr() {
-    let failed = answer(OfferKind::Task, "seq 9999 >&2; echo a; exit 3").unwrap_err();
+    let failed = answer("seq 9999 >&2; echo a; exit 3").unwrap_err();
     assert_eq!((failed.exit_code, failed.retry), (NonZeroU8::new(3), false));
     assert_eq!(failed.stdout, "a\n");
     assert!(failed.reason.len() == STDERR_BYTES_MAX && failed.reason.ends_with("9998\n9999\n"), "{failed:?}");
@@ -42,7 +35,7 @@ fn crash_is_the_failure_of_its_input_and_runs_once() {
     let home = tempfile::tempdir().unwrap();
     let runs = home.path().join("runs");
     let script = format!("ulimit -c 0; echo >> {}; printf oops >&2; kill -SEGV $$", runs.display());
-    let failed = answer(OfferKind::Task, &script).unwrap_err();
+    let failed = answer(&script).unwrap_err();
     assert_eq!((failed.exit_code, failed.retry), (NonZeroU8::new(139), false));
     assert_eq!(failed.reason, "oops\nthe program was killed by SIGSEGV\n");
     assert_eq!(std::fs::read(runs).unwrap().len(), 1);

@@ -49,8 +49,6 @@ pub enum MissReason {
     Quarantined,
     /// The agent has reached its hourly limit.
     RateLimited,
-    /// The agent or its host has no capacity left.
-    Busy,
     /// The program declined.
     Refused,
     /// The agent stated that the event conflicts with its state.
@@ -65,12 +63,8 @@ pub enum MissReason {
     Cancelled,
     /// The program failed, before or after it started to act.
     Failed,
-    /// The program's answer to a question exceeds the size limit.
-    TooLong,
     /// No report arrived. The agent may or may not have acted.
     NoAnswer,
-    /// The program is running, but only acts on events or serves tools.
-    TakesNoQuestions,
 }
 
 impl MissReason {
@@ -91,7 +85,6 @@ impl fmt::Display for MissReason {
             Self::Frozen => "frozen",
             Self::Quarantined => "in quarantine",
             Self::RateLimited => "rate limited",
-            Self::Busy => "busy",
             Self::Refused => "refused",
             Self::Conflict => "conflict",
             Self::ContextUnavailable => "context unavailable",
@@ -99,9 +92,7 @@ impl fmt::Display for MissReason {
             Self::WokeLate => "woke too late",
             Self::Cancelled => "cancelled",
             Self::Failed => "its program failed",
-            Self::TooLong => "answer too long",
             Self::NoAnswer => "no answer",
-            Self::TakesNoQuestions => "takes no questions",
         })
     }
 }

@@ -35,7 +35,6 @@ pub use due::{HarnessRecord, HostedAction, MAX_DUE};
 pub use emulation::{Emulation, Emulator};
 pub use environment::{AgentEnvironment, Environment};
 pub use noise::noise;
-pub(crate) use rate_limit::HourlyLimit;
 pub use report::{Report, ReportState};
 pub use subscribers::{
     AttachedAgents, Handler, HostTime, Instruction, LATE_MAX_US, Progress, SessionId, SessionNotice, Subscribers,

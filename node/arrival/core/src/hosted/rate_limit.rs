@@ -8,11 +8,11 @@ const HOUR_US: i64 = 3_600_000_000;
 
 /// The times of an agent's events in the last hour.
 #[derive(Debug, Default)]
-pub(crate) struct HourlyLimit(VecDeque<MeshTimeUs>);
+pub(super) struct HourlyLimit(VecDeque<MeshTimeUs>);
 
 impl HourlyLimit {
     /// Counts one event. Returns `false` instead if the last hour already has `limit` events.
-    pub(crate) fn spend(&mut self, now: MeshTimeUs, limit: usize) -> bool {
+    pub(super) fn spend(&mut self, now: MeshTimeUs, limit: usize) -> bool {
         while self.0.front().is_some_and(|at| now.since_us(*at) >= HOUR_US) {
             self.0.pop_front();
         }

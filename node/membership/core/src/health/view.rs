@@ -80,7 +80,7 @@ impl HealthView {
 
     /// Returns the breaker with which an operator has isolated a cluster, if any.
     ///
-    /// Only such a breaker refuses tasks, model calls and councils. One that failures have opened says nothing about
+    /// Only such a breaker refuses tasks and model calls. One that failures have opened says nothing about
     /// the hosts that are still up.
     #[must_use]
     pub fn manual_isolation(&self, cluster: ClusterId) -> Option<Restricted> {

@@ -1,4 +1,4 @@
-//! The allowlist of an attached agent: who may give it work, through a task, an event or a council.
+//! The allowlist of an attached agent: who may give it work, through a task or an event.
 
 use std::fmt;
 use std::str::FromStr;

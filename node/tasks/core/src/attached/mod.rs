@@ -31,7 +31,7 @@ pub use allow_list::{AllowList, Caller, CallerError};
 pub use call_chain::{CALL_DEPTH_MAX, CallChain};
 pub use description::{Description, DescriptionError, InputSchema};
 pub use endpoint::{Endpoint, EndpointInfo, Product, Vendor};
-pub use offer::{Done, EventTarget, INPUT_BYTES_MAX, LeaseId, OUTPUT_BYTES_MAX, Offer, OfferKind, WorkError};
+pub use offer::{Done, INPUT_BYTES_MAX, LeaseId, OUTPUT_BYTES_MAX, Offer, OfferKind, WorkError};
 pub use tool::{TOOLS_MAX, Tool, ToolCall};
 pub use track_record::TrackRecord;
 pub use usage::Usage;

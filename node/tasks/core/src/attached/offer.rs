@@ -4,7 +4,6 @@ use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
 
-use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::{AgentId, Hash, TimeMs};
 use mesh30k_types::failure::Failure;
 use schemars::JsonSchema;
@@ -27,16 +26,6 @@ pub enum OfferKind {
     Task,
     /// A trial run requested by the agent's owner.
     Trial,
-    /// A council's question. Its input and answer are text. The node holds the answer until the target time T.
-    Question,
-}
-
-/// The event that a work item belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct EventTarget {
-    pub id: EventId,
-    /// The target time T on the local machine's clock, in microseconds since the Unix epoch.
-    pub at_us: i64,
 }
 
 /// A work item offered to an attached agent.
@@ -47,7 +36,6 @@ pub struct Offer {
     pub key: Hash,
     pub kind: OfferKind,
     pub input: Vec<u8>,
-    pub event: Option<EventTarget>,
     /// Set if the input is the body of a request to this endpoint, and the requester reads the answer as a stream.
     pub endpoint: Option<Endpoint>,
     /// The time at which the requester gives up, on the local machine's clock.
@@ -69,8 +57,6 @@ struct OfferJson {
     /// Any other input, in Base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     input_base64: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    event: Option<EventTarget>,
     /// Set if the input is the body of a request to this endpoint, and the requester reads the answer as a stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     endpoint: Option<Endpoint>,
@@ -86,9 +72,9 @@ struct OfferJson {
 }
 
 impl From<Offer> for OfferJson {
-    fn from(Offer { key, kind, input, event, endpoint, deadline, callers, at_most_once }: Offer) -> Self {
+    fn from(Offer { key, kind, input, endpoint, deadline, callers, at_most_once }: Offer) -> Self {
         let (input, input_base64) = payload::to_fields(input);
-        Self { key, kind, input, input_base64, event, endpoint, deadline, callers, at_most_once }
+        Self { key, kind, input, input_base64, endpoint, deadline, callers, at_most_once }
     }
 }
 
@@ -96,9 +82,9 @@ impl TryFrom<OfferJson> for Offer {
     type Error = PayloadError;
 
     fn try_from(json: OfferJson) -> Result<Self, PayloadError> {
-        let OfferJson { key, kind, input, input_base64, event, endpoint, deadline, callers, at_most_once } = json;
+        let OfferJson { key, kind, input, input_base64, endpoint, deadline, callers, at_most_once } = json;
         let input = payload::from_fields("input", input, input_base64)?;
-        Ok(Self { key, kind, input, event, endpoint, deadline, callers, at_most_once })
+        Ok(Self { key, kind, input, endpoint, deadline, callers, at_most_once })
     }
 }
 
@@ -106,16 +92,7 @@ impl Offer {
     /// Creates an offer to process `input`.
     #[must_use]
     pub const fn new(kind: OfferKind, key: Hash, input: Vec<u8>) -> Self {
-        Self { key, kind, input, event: None, endpoint: None, deadline: None, callers: Vec::new(), at_most_once: false }
-    }
-
-    /// Creates an offer to prepare an answer to `input` before `at_us`.
-    #[must_use]
-    pub fn of_event(id: EventId, at_us: i64, input: String) -> Self {
-        Self {
-            event: Some(EventTarget { id, at_us }),
-            ..Self::new(OfferKind::Question, Hash::of(&id.0), input.into_bytes())
-        }
+        Self { key, kind, input, endpoint: None, deadline: None, callers: Vec::new(), at_most_once: false }
     }
 }
 
