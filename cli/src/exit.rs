@@ -3,7 +3,6 @@
 use mesh30k_api::problem::Problem;
 use mesh30k_client::ClientError;
 use mesh30k_client::events::EventsError;
-use mesh30k_client::operations::OperationError;
 use mesh30k_client::transaction_file::FileError;
 use mesh30k_client::wallet::WalletError;
 use mesh30k_node::data_format::FormatError;
@@ -127,18 +126,11 @@ impl ExitCode {
         if let Some(error) = cause.downcast_ref::<EventsError>() {
             return Self::of_event(error);
         }
-        if let Some(error) = cause.downcast_ref::<FileError>() {
-            return match error {
-                FileError::Client(error) => Self::of_client(error),
-                FileError::SshAgent(_) => None,
-                FileError::Malformed(_) => Some(Self::Usage),
-                _ => Some(Self::Refused),
-            };
-        }
-        match cause.downcast_ref::<OperationError>()? {
-            OperationError::Event(error) => Self::of_event(error),
-            OperationError::Client(error) => Self::of_client(error),
-            OperationError::NoMatchingAgent => Some(Self::Refused),
+        match cause.downcast_ref::<FileError>()? {
+            FileError::Client(error) => Self::of_client(error),
+            FileError::SshAgent(_) => None,
+            FileError::Malformed(_) => Some(Self::Usage),
+            _ => Some(Self::Refused),
         }
     }
 

@@ -313,7 +313,6 @@ mod tests {
         use mesh30k_api::problem::Problem;
         use mesh30k_client::ClientError;
         use mesh30k_client::events::EventsError;
-        use mesh30k_client::operations::OperationError;
         use mesh30k_client::wallet::WalletError;
         let problem = || Problem {
             kind: "refused".into(),
@@ -329,8 +328,6 @@ mod tests {
         assert_eq!(code(unreachable().into()), ExitCode::Unreachable);
         assert_eq!(code(WalletError::from(unreachable()).into()), ExitCode::Unreachable);
         assert_eq!(code(EventsError::from(refused()).into()), ExitCode::Refused);
-        assert_eq!(code(OperationError::from(EventsError::from(refused())).into()), ExitCode::Refused);
-        assert_eq!(code(OperationError::from(unreachable()).into()), ExitCode::Unreachable);
         assert_eq!(code(exit::UsageError("x".into()).into()), ExitCode::Usage);
         assert_eq!(code(anyhow::anyhow!("other")), ExitCode::Failed);
     }

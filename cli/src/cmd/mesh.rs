@@ -1,6 +1,6 @@
 //! `mesh30k mesh`: inspects and operates the mesh as a whole.
 
-pub(crate) mod agents;
+mod agents;
 mod breaker;
 mod conflict;
 pub(crate) mod member;

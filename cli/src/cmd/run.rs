@@ -2,14 +2,9 @@
 
 use anyhow::Result;
 use clap::Args;
-use mesh30k_api::mesh::FoundRow;
-use mesh30k_client::operations;
 
-use super::mesh::agents::AgentFilter;
-use super::task::report::Extra;
 use super::task::request::Request;
 use super::task::run::{like_program, run};
-use crate::output::{note, percent};
 use crate::render::Output;
 use crate::session::Session;
 
@@ -28,66 +23,20 @@ const HELP: &str = "Examples:
   echo 'select 6*7;' | mesh30k run sqlite.wasm
   mesh30k run python --mount scripts:/s --input flights.csv --split csv -- /s/delays.py > delays.txt
   mesh30k run shout --text \"hello\"
-  mesh30k run sqlite.wasm --input query.sql --best --class D --max-score 500
 
 With --each, --array or --split, write {{}}, {{name}} or {{index}} to pass a placeholder unchanged.
 
 The exit code is the program's, or 125 if the mesh or this command failed.";
 
 #[derive(Args)]
-#[command(override_usage = USAGE, after_help = HELP, mut_group("AgentFilter", |filters| filters.requires("best")))]
+#[command(override_usage = USAGE, after_help = HELP)]
 pub(crate) struct Run {
     #[command(flatten)]
     request: Request,
-    /// Run only on the node of the best agent that matches these filters, without failover.
-    #[arg(long, conflicts_with = "all", help_heading = "Best agent")]
-    best: bool,
-    #[command(flatten, next_help_heading = "Best agent")]
-    filter: AgentFilter,
 }
 
 impl Run {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
-        like_program(|| {
-            let mut task = self.request.prepare(session)?;
-            let mut extra = Extra::new();
-            if self.best {
-                let best = operations::delegate(&task.client, &self.filter.order(), &mut task.spec)?;
-                note(describe(&best));
-                extra.insert("best".to_owned(), serde_json::to_value(best)?);
-            }
-            run(session, task, extra)
-        })
-    }
-}
-
-fn describe(best: &FoundRow) -> String {
-    let FoundRow { agent, class, host, score, .. } = best;
-    let impedance_ms = best.z_us / 1_000;
-    let reliability = match best.reliability_ppm {
-        Some(ppm) => percent(ppm),
-        None => "unknown".to_owned(),
-    };
-    format!(
-        "best agent: {agent} of class {class} on node {host}, score {score}, impedance {impedance_ms} ms, reliability \
-         score {reliability}"
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Command;
-
-    use super::*;
-
-    #[test]
-    fn filters_are_refused_without_best() {
-        let parses =
-            |words: &str| Run::augment_args(Command::new("run")).try_get_matches_from(words.split(' ')).is_ok();
-        assert!(parses("run shout"));
-        for filter in ["--class D", "--sector 1 --green", "--sort price"] {
-            assert!(parses(&format!("run shout --best {filter}")), "{filter}");
-            assert!(!parses(&format!("run shout {filter}")), "{filter}");
-        }
+        like_program(|| run(session, self.request.prepare(session)?))
     }
 }

@@ -47,7 +47,7 @@ mod provenance;
 pub(super) mod quantity;
 mod quote;
 pub(crate) mod reconnect;
-pub(crate) mod report;
+mod report;
 pub(crate) mod request;
 pub(crate) mod run;
 mod shell;
@@ -72,7 +72,6 @@ use self::delivery::Delivery;
 use self::limits::LimitArgs;
 use self::logs::Logs;
 use self::output_dir::Consent;
-use self::report::Extra;
 use self::run::like_program;
 use crate::output::{note, or_dash};
 use crate::render::{Output, require_text};
@@ -223,7 +222,7 @@ impl Task {
             Self::Shell(shell) => like_program(|| shell.run(session)),
             Self::Forward(forward) => forward.run(session),
             Self::Result { fetch, part } => like_program(|| fetch.result(session, part)),
-            Self::Wait(fetch) => like_program(|| fetch.delivery(session)?.follow()?.finish(Extra::new())),
+            Self::Wait(fetch) => like_program(|| fetch.delivery(session)?.follow()?.finish()),
             Self::Cancel(cancel) => cancel.run(session),
             Self::Retry(retry) => like_program(|| retry.run(session)),
             Self::Prove(task) => prove(session, &task),
@@ -292,7 +291,7 @@ impl Fetch {
     }
 
     fn result(&self, session: &Session, part: Option<u32>) -> Result<u8> {
-        self.delivery(session)?.fetch_finished(part)?.finish(Extra::new())
+        self.delivery(session)?.fetch_finished(part)?.finish()
     }
 }
 
@@ -313,13 +312,13 @@ impl Retry {
         let earlier = if is_same_dir { Some(client.task_parts(&task.id)?) } else { None };
         let task = client.retry_task(&task.id, &request)?;
         if self.detach {
-            return run::detach(&client, &task, Extra::new());
+            return run::detach(&client, &task);
         }
         let mut delivery = Delivery::new(client, task, self.fetch.output.as_deref(), self.fetch.consent(), session)?;
         if let Some(earlier) = earlier {
             delivery.continue_after(&earlier);
         }
-        delivery.follow()?.finish(Extra::new())
+        delivery.follow()?.finish()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Event operations (cascade, broadcast, ask, delegate) from the command line, against a small mesh of real
+//! Event operations (cascade, broadcast, ask) from the command line, against a small mesh of real
 //! processes.
 
 use std::fs;
@@ -9,8 +9,6 @@ use mesh30k_tests::cli::{CommandOutput, Shell, unwrapped};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
 use serde_json::Value;
-
-use crate::tasks::MESH_FAILED;
 
 struct Setup {
     mesh: TestMesh,
@@ -58,7 +56,7 @@ fn refused(answer: &CommandOutput, code: i32, parts: &[&str]) {
 fn event_operations_work_end_to_end() {
     let home = tempfile::tempdir().unwrap();
     let mesh = TestMesh::start(3, 3, 60);
-    let shell = Shell::of(home.path(), &mesh).with_wasi_programs();
+    let shell = Shell::of(home.path(), &mesh);
     let mut setup = Setup { mesh, shell, home: home.path().to_owned(), machines: 0 };
     setup.machines = number(&setup.json(&["event", "cascade", "--wait-all"]), "/selected");
     assert!(setup.machines >= 40, "{}", setup.machines);
@@ -69,7 +67,7 @@ fn event_operations_work_end_to_end() {
     cascades(&setup);
     questions(&setup);
     plan_step(&setup);
-    queries_and_delegation(&setup);
+    queries(&setup);
     mistakes(&setup);
     frozen_parts_are_shown(&setup);
     dead_node_stays_enrolled(&mut setup);
@@ -165,7 +163,7 @@ fn plan_step(setup: &Setup) {
     assert_eq!(number(&result, "/first/agents"), setup.machines);
 }
 
-fn queries_and_delegation(setup: &Setup) {
+fn queries(setup: &Setup) {
     let found = setup.json(&["mesh", "find", "--capability", "compute", "-n", "5"]);
     let scores: Vec<u64> = found.as_array().unwrap().iter().map(|row| number(row, "/score")).collect();
     assert!(scores.len() == 5 && scores.is_sorted(), "{found}");
@@ -184,18 +182,6 @@ fn queries_and_delegation(setup: &Setup) {
     assert!(number(&history, "/periods/0/mean_us") > 0 && number(&history, "/now_us") > 0, "{history}");
     let unknown = setup.shell.run(&["mesh", "history", "--agent", "999999"]);
     refused(&unknown, 4, &["no history of agent 999999"]);
-
-    let run_on_best = |flags: &str| -> Value {
-        let command = format!("run toolbox.wasm --best --remote --rerun --json {flags} -- true");
-        serde_json::from_str(&setup.shell.run_ok(&command)).unwrap()
-    };
-    let done = run_on_best("--key alice");
-    assert_eq!(number(&done, "/task/bill/verified_parts"), 1, "{done}");
-    assert_eq!(number(&done, "/parts/0/result/run/host"), number(&done, "/best/host"), "the best one did it: {done}");
-    let named = run_on_best(&format!("--class {} --key bob", word(&done, "/best/class")));
-    assert_eq!(word(&named, "/best/class"), word(&done, "/best/class"));
-    let nobody = setup.shell.run(&["run", "toolbox.wasm", "--best", "--sector", "77", "--key", "alice"]);
-    refused(&nobody, MESH_FAILED, &["no agent that can run tasks"]);
 }
 
 fn mistakes(setup: &Setup) {

@@ -49,8 +49,27 @@ pub(crate) struct Agents {
 /// Arguments of `mesh30k mesh find`.
 #[derive(Args)]
 pub(crate) struct Find {
-    #[command(flatten)]
-    filter: AgentFilter,
+    /// Match only agents with this capability; repeat to require several.
+    #[arg(long, value_name = "NAME")]
+    capability: Vec<String>,
+    /// Match only this class, A to F.
+    #[arg(long)]
+    class: Option<AgentClass>,
+    /// Maximum impedance (delay) score, from 0 (fastest) to 1000.
+    #[arg(long)]
+    max_score: Option<u16>,
+    /// Match only hosts in this country, such as KE.
+    #[arg(long)]
+    region: Option<Region>,
+    /// Match only this sector.
+    #[arg(long)]
+    sector: Option<SectorId>,
+    /// Match only agents whose declared energy source is not grid power.
+    #[arg(long)]
+    green: bool,
+    /// Sort key: score, impedance, price, reliability or drift.
+    #[arg(long, default_value = "score")]
+    sort: String,
     /// Match only this state: active, degraded, offline, quarantined, frozen or any.
     #[arg(long, default_value = "active")]
     state: String,
@@ -119,48 +138,6 @@ pub(crate) enum By {
     Cluster,
 }
 
-/// Filters and sort order for an agent search.
-#[derive(Args)]
-pub(crate) struct AgentFilter {
-    /// Match only agents with this capability; repeat to require several.
-    #[arg(long, value_name = "NAME")]
-    capability: Vec<String>,
-    /// Match only this class, A to F.
-    #[arg(long)]
-    class: Option<AgentClass>,
-    /// Maximum impedance (delay) score, from 0 (fastest) to 1000.
-    #[arg(long)]
-    max_score: Option<u16>,
-    /// Match only hosts in this country, such as KE.
-    #[arg(long)]
-    region: Option<Region>,
-    /// Match only this sector.
-    #[arg(long)]
-    sector: Option<SectorId>,
-    /// Match only agents whose declared energy source is not grid power.
-    #[arg(long)]
-    green: bool,
-    /// Sort key: score, impedance, price, reliability or drift.
-    #[arg(long, default_value = "score")]
-    sort: String,
-}
-
-impl AgentFilter {
-    /// Builds the search request.
-    pub(crate) fn order(&self) -> FindRequest {
-        FindRequest {
-            capabilities: self.capability.clone(),
-            max_score: self.max_score,
-            class: self.class,
-            region: self.region,
-            sector: self.sector,
-            green: self.green,
-            sort: Some(self.sort.clone()),
-            ..FindRequest::default()
-        }
-    }
-}
-
 impl ScopeFilter {
     /// Returns the filters as a URL query.
     fn query(&self, limit: u32) -> String {
@@ -189,7 +166,19 @@ impl Agents {
 
 impl Find {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
-        find(session, &FindRequest { n: Some(self.limit as usize), state: Some(self.state), ..self.filter.order() })
+        let request = FindRequest {
+            capabilities: self.capability,
+            max_score: self.max_score,
+            class: self.class,
+            region: self.region,
+            sector: self.sector,
+            green: self.green,
+            sort: Some(self.sort),
+            state: Some(self.state),
+            n: Some(self.limit as usize),
+            ..FindRequest::default()
+        };
+        find(session, &request)
     }
 }
 

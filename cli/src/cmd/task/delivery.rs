@@ -26,7 +26,7 @@ use super::live_group::LiveGroup;
 use super::local_time::local_time;
 use super::output_dir::{Consent, Ending, Origin, OutputDir, Producer};
 use super::reconnect::retrying;
-use super::report::{self, Extra};
+use super::report;
 use super::streams::{ClosedStdout, LocalStreams};
 use crate::member_names::with_names;
 use crate::output::{note, sentence};
@@ -205,9 +205,9 @@ impl Delivery {
     }
 
     /// Prints the bill and everything that went wrong, and returns the program's exit code.
-    pub(super) fn finish(mut self, extra: Extra) -> Result<u8> {
+    pub(super) fn finish(mut self) -> Result<u8> {
         let id = self.task.id.short();
-        emit(self.report(extra))?;
+        emit(self.report())?;
         let applied =
             self.check_delivered().and_then(|()| self.destination.as_mut().map_or(Ok(()), Destination::update_project));
         for message in self.messages() {
@@ -303,7 +303,7 @@ impl Delivery {
     }
 
     /// Returns the bill. The JSON report of a followed task also waits for the refund, so that its amounts are final.
-    fn report(&self, extra: Extra) -> Output {
+    fn report(&self) -> Output {
         let client = self.client.clone();
         let mut task = self.task.clone();
         let has_followed = self.has_followed;
@@ -313,7 +313,7 @@ impl Delivery {
                 let polled = retrying(|| client.poll_task(&task.id, task.version));
                 task = polled.map_err(|error| with_advice(&task, error.into()))?;
             }
-            report::whole(&client, &task, extra)
+            report::whole(&client, &task)
         });
         out.hint(report::summary(&self.task, &report::hosts(&self.session, &self.client, &self.task)));
         out

@@ -23,9 +23,6 @@ use crate::units;
 /// Maximum number of members that the summary names.
 const HOSTS_SHOWN_MAX: usize = 3;
 
-/// Additional fields of a JSON report.
-pub(crate) type Extra = serde_json::Map<String, Value>;
-
 /// Returns one line with the task's state and bill. `hosts` is empty or comes from [`hosts`].
 pub(super) fn summary(task: &TaskStatus, hosts: &str) -> String {
     let took = task.ended.map(|ended| format!(" after {}", SpanMs(ended.since_ms(task.created)))).unwrap_or_default();
@@ -237,9 +234,8 @@ fn summary_with_refund(task: &TaskStatus) -> String {
 }
 
 /// Prints the id of a task that continues in the background. Returns the exit code.
-pub(super) fn detached(task: &TaskStatus, mut extra: Extra) -> Result<u8> {
-    extra.insert("task".to_owned(), serde_json::to_value(task)?);
-    let mut out = Output::new(&extra);
+pub(super) fn detached(task: &TaskStatus) -> Result<u8> {
+    let mut out = Output::new(&json!({ "task": task }));
     out.line(task.id);
     let files = match (&task.output_dir, &task.work_dir) {
         (Some(dir), _) => format!(" Its files will appear in {dir}."),
@@ -255,7 +251,7 @@ pub(super) fn detached(task: &TaskStatus, mut extra: Extra) -> Result<u8> {
 }
 
 /// Returns the task, its parts and its timeline. A part's `stdout` is null if the node has no result for it.
-pub(super) fn whole(client: &ApiClient, task: &TaskStatus, mut report: Extra) -> Result<Extra> {
+pub(super) fn whole(client: &ApiClient, task: &TaskStatus) -> Result<Value> {
     let mut parts = BTreeMap::new();
     EndedParts::snapshot(client, task, |rows| {
         for row in rows {
@@ -269,9 +265,10 @@ pub(super) fn whole(client: &ApiClient, task: &TaskStatus, mut report: Extra) ->
         }
         Ok(())
     })?;
-    report.insert("task".to_owned(), serde_json::to_value(task)?);
-    report.insert("parts".to_owned(), parts.into_values().collect());
-    report.insert("timeline".to_owned(), serde_json::to_value(client.task_timeline(&task.id)?)?);
+    let timeline = client.task_timeline(&task.id)?;
+    let mut report = json!({ "task": task, "parts": [], "timeline": timeline });
+    // `json!` would copy every part's stdout.
+    report["parts"] = parts.into_values().collect();
     Ok(report)
 }
 

@@ -131,8 +131,8 @@ struct Payment {
 
 /// A task that is ready to submit: its blobs are in the node, and the node may pay for it.
 pub(crate) struct Prepared {
-    pub(crate) client: ApiClient,
-    pub(crate) spec: TaskSpec,
+    pub(super) client: ApiClient,
+    pub(super) spec: TaskSpec,
     pub(super) is_detached: bool,
     pub(super) consent: Consent,
     pub(super) ports: Vec<PortMapping>,

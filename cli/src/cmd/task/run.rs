@@ -16,7 +16,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use super::delivery::Delivery;
-use super::report::{self, Extra};
+use super::report;
 use super::request::Prepared;
 use super::source::missing_agent_hint;
 use super::streams::ClosedStdout;
@@ -54,8 +54,8 @@ pub(crate) fn like_program(command: impl FnOnce() -> Result<u8>) -> Result<Outpu
     Err(ProgramExit(code).into())
 }
 
-/// Submits the task, delivers its results and returns the program's exit code. `extra` is added to the JSON report.
-pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8> {
+/// Submits the task, delivers its results and returns the program's exit code.
+pub(crate) fn run(session: &Session, task: Prepared) -> Result<u8> {
     let Prepared { client, spec, is_detached, consent, ports, listeners } = task;
     let submit = || match client.submit_task(&spec) {
         Err(error @ ClientError::Unreachable { .. }) => {
@@ -79,7 +79,7 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
         if !ports.is_empty() {
             note(format_args!("To connect, run `{}`.", forward::command(task.id, &ports)));
         }
-        return detach(&client, &task, extra);
+        return detach(&client, &task);
     }
     let refund = if session.members().is_empty() { " for the refund" } else { "" };
     // Each of the two threads sends one event.
@@ -106,7 +106,7 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
             delivery => {
                 // From now on, the first Ctrl-C ends the command, which may be asking a question.
                 drop(events);
-                delivery?.finish(extra)
+                delivery?.finish()
             }
         },
         Event::Interrupted => {
@@ -161,13 +161,13 @@ fn is_stdout_full() -> bool {
 }
 
 /// Leaves a task running in the background, and prints its id. Returns the exit code.
-pub(super) fn detach(client: &ApiClient, task: &TaskStatus, extra: Extra) -> Result<u8> {
+pub(super) fn detach(client: &ApiClient, task: &TaskStatus) -> Result<u8> {
     match save_in_background(client, task) {
         // Without `--out`, the task may well have no files.
         Err(error) if task.output_dir.is_none() => note(format_args!("warning: {}", output::sentence(&error))),
         handed_over => handed_over?,
     }
-    report::detached(task, extra)
+    report::detached(task)
 }
 
 fn save_in_background(client: &ApiClient, task: &TaskStatus) -> Result<()> {

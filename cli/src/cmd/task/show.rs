@@ -18,7 +18,7 @@ use mesh30k_types::native::ResourceRequest;
 
 use super::failures::Tail;
 use super::limits::HigherLimits;
-use super::report::{self, Extra, is_free, part_label};
+use super::report::{self, is_free, part_label};
 use super::{TaskId, group, progress, via};
 use crate::member_names::MemberNames;
 use crate::output::{from_now, or_dash};
@@ -71,7 +71,7 @@ impl Show {
         let mut out = Output::lazy({
             let client = client.clone();
             let task = task.clone();
-            move || report::whole(&client, &task, Extra::new())
+            move || report::whole(&client, &task)
         });
         let session = session.clone();
         out.lazy_text(move |out| {

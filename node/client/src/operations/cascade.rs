@@ -11,7 +11,7 @@ use mesh30k_arrival_core::event::{
 use mesh30k_ledger::types::{AgentClass, AgentId};
 use serde::Serialize;
 
-use super::{OperationError, is_no_match};
+use super::is_no_match;
 use crate::events::{self, EventRequest, EventsError, Started};
 use crate::wallet::Wallet;
 
@@ -58,7 +58,7 @@ pub struct CascadeResult {
 ///
 /// # Errors
 /// Fails if a request or `wait` fails, or the node refuses an event.
-pub fn cascade<E: From<OperationError>>(
+pub fn cascade<E: From<EventsError>>(
     wallet: &Wallet,
     form: CascadeForm,
     order: &EventRequest,
@@ -71,7 +71,7 @@ pub fn cascade<E: From<OperationError>>(
         classes => ClassSet::of(classes),
     };
     // A step may be empty, but a cascade that selects nobody is refused.
-    let plan = events::plan_with_agents(wallet.client(), order).map_err(OperationError::Event)?;
+    let plan = events::plan_with_agents(wallet.client(), order)?;
     let order = &EventRequest { capabilities: plan.capabilities.names().map(str::to_owned).collect(), ..order.clone() };
     let mut machine = Cascade::new(form, classes);
     let mut result = CascadeResult { form, state: String::new(), reached: false, steps: Vec::new(), report: None };
@@ -108,7 +108,7 @@ pub fn cascade<E: From<OperationError>>(
 }
 
 /// Waits for each event before it takes the next from `starts`. Skips empty events, and stops at a cancelled one.
-fn wait_in_turn<E: From<OperationError>>(
+fn wait_in_turn<E: From<EventsError>>(
     starts: impl IntoIterator<Item = Result<Option<Started>, EventsError>>,
     wait: &dyn Fn(Started) -> Result<EventReport, E>,
 ) -> Result<Vec<EventReport>, E> {
@@ -116,7 +116,7 @@ fn wait_in_turn<E: From<OperationError>>(
     for started in starts {
         let started = match started {
             Err(error) if is_no_match(&error) => None,
-            started => started.map_err(OperationError::Event)?,
+            started => started?,
         };
         reports.extend(started.map(wait).transpose()?);
         if reports.last().is_some_and(is_cancelled) {

@@ -82,7 +82,7 @@ fn words_find_the_agents_of_another_member() {
     login_cannot_make_a_private_agent_act(&ana);
     login_cannot_change_who_controls_the_mesh(&ana);
 
-    exits(&ben, MESH_FAILED, "mesh30k run run --best --text private", &["name an agent"]);
+    exits(&ben, MESH_FAILED, "mesh30k run run --text private", &["name an agent"]);
     let owner = ben.api().as_owner().unwrap();
     let made: Value = owner.post("/v1/tokens", &json!({ "name": "assistant", "limit_uftns": 0 })).unwrap();
     let assistant = owner.with_token(made["token"].as_str().unwrap());

@@ -67,7 +67,7 @@ pub(super) fn documented_examples_work(here: &Shell, there: &Shell) {
         let found = there.run_ok("mesh find --capability attached --json");
         if ["shout", "qwen3", "anna"].iter().all(|name| found.contains(name)) { Ok(()) } else { Err(found) }
     });
-    pasted(there, "run shout", &["HELLO, MESH", "THE BEST AGENT", "shout"]);
+    pasted(there, "run shout", &["HELLO, MESH", "shout"]);
     pasted(there, "run infer", &["Rayleigh"]);
     pasted(there, "run review", &["Print it."]);
     let counted = there.run_ok("run qwen3:8b --text why --key alice --json");
