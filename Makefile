@@ -14,9 +14,7 @@ USER_PATH := $(PATH)
 export PATH := $(if $(findstring :$(CARGO_BIN):,:$(PATH):),,$(CARGO_BIN):)$(PATH)
 BINDIR ?= $(CARGO_BIN)
 DATA := $(or $(XDG_DATA_HOME),$(HOME)/.local/share)/mesh30k
-CARGO := .tools/with-rocksdb.sh cargo
-CARGO_STATIC := .tools/with-rocksdb.sh --static cargo
-BUILD_BINARY := .tools/build-binary.sh
+CARGO_STATIC := .tools/with-static-rocksdb.sh cargo
 STAGE := .tools/stage.sh
 # The environment that `cargo clippy -- --deny warnings` sets. With it, `cargo doc` reuses the crates that clippy has checked.
 AS_CLIPPY = RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver" \
@@ -33,23 +31,24 @@ up: build ## build, start a local mesh and run the demo (ARGS="--nodes 20 --agen
 .PHONY: build
 build: ## install missing build tools (asks first) and build the development binary
 	@.tools/setup.sh
+	@.tools/rocksdb-configure.sh
 	@.tools/dependency-cache.sh restore
 	@echo "Building mesh30k. The first build compiles all dependencies, and takes several minutes."
-	@$(STAGE) build $(BUILD_BINARY)
+	@$(STAGE) build cargo build --locked --package mesh30k
 	@.tools/dependency-cache.sh save
 
 .PHONY: install
 install: ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bin)
 	@.tools/setup.sh
 	@echo "Building an optimised mesh30k. The first build compiles RocksDB and all dependencies, and takes a while."
-	@$(STAGE) 'optimised build' $(BUILD_BINARY) --static --profile optimised
+	@$(STAGE) 'optimised build' $(CARGO_STATIC) build --locked --package mesh30k --profile optimised
 	@PATH="$(USER_PATH)" .tools/install-binary.sh $(TARGET)/optimised/mesh30k "$(BINDIR)"
 
 .PHONY: test
 test: build-tests ## run all tests, check format, lints and rustdoc meanwhile, then run the demo once
 	@# Flush the build output now, so that it does not delay the first nodes' writes.
 	@$(STAGE) sync sync
-	@.tools/with-idle-checks.sh $(STAGE) tests .tools/with-rocksdb.sh .tools/run-tests.sh
+	@.tools/with-idle-checks.sh $(STAGE) tests .tools/run-tests.sh
 	@$(STAGE) demo $(MESH30K) testnet up --once --json $(ARGS)
 	@cat $(TARGET)/test-summary.txt
 
@@ -60,8 +59,9 @@ soak: ## run the tests that are too slow for `make test` (needs root; ARGS=FILTE
 .PHONY: release-gate
 release-gate: ## run fault seeds 101 to 500 and ten minutes of fuzzing; `make release` requires this
 	@.tools/setup.sh
-	@# `make test` runs seeds 1 to 100. The arguments are the first seed and the count.
-	@$(CARGO) build --locked --workspace --example faults
+	@.tools/rocksdb-configure.sh
+	@# `make test-all` runs seeds 1 to 100. The arguments are the first seed and the count.
+	@cargo build --locked --workspace --example faults
 	@printf '%s\n' '101 200' '301 200' | $(STAGE) 'fault seeds' xargs -P 2 -L 1 $(TARGET)/debug/examples/faults
 	@# A fixed seed makes a failure reproducible. `make fuzz` uses a random one.
 	@SEED=1 $(STAGE) fuzzing .tools/fuzz.sh 10
@@ -77,7 +77,7 @@ release: release-gate ## build the release of this commit for x86-64 and ARM64 L
 
 .PHONY: build-arm
 build-arm: ## cross-compile an unoptimised ARM64 binary, which `make soak` runs under qemu
-	@MESH30K_OPTIMISE=0 .tools/release/with-toolchain.sh aarch64 $(CARGO_STATIC) build --locked --profile emulated --package mesh30k
+	@MESH30K_OPTIMISE=0 .tools/release/with-toolchain.sh aarch64 $(CARGO_STATIC) build --locked --package mesh30k
 
 .PHONY: check-macos
 check-macos: ## type-check the code for macOS, on Linux (ARGS=--tests includes the tests)
@@ -105,7 +105,7 @@ fuzz: ## fuzz the decoders with libFuzzer (ARGS="MINUTES TARGET...", default: 10
 
 .PHONY: wire-fixtures
 wire-fixtures: build-tests ## add samples of new message variants to this release's folder in tests/fixtures
-	@WRITE_WIRE_FIXTURES=1 $(CARGO) nextest run --locked --workspace --tests --profile full every_variant_has_a_wire_fixture
+	@WRITE_WIRE_FIXTURES=1 cargo nextest run --locked --workspace --tests --profile full every_variant_has_a_wire_fixture
 
 .PHONY: faults
 faults: ## simulate consensus and ledger under faults with 500 seeds (ARGS="FIRST COUNT", or one SEED for its trace)
@@ -114,23 +114,24 @@ faults: ## simulate consensus and ledger under faults with 500 seeds (ARGS="FIRS
 .PHONY: build-tests
 build-tests:
 	@.tools/setup.sh --tests
+	@.tools/rocksdb-configure.sh
 	@.tools/dependency-cache.sh restore
 	@# Whole-system tests start the binary. Building it with the tests compiles each dependency with one set of features.
-	@$(STAGE) build $(CARGO) build --locked --workspace --lib --bins --tests
+	@$(STAGE) build cargo build --locked --workspace --lib --bins --tests
 	@.tools/dependency-cache.sh save
 
 .PHONY: verify
 verify: ## check format, lints, rustdoc and that the pure crates have no heavy dependencies
 	@$(STAGE) format cargo fmt --all --check
 	@$(STAGE) 'dependency rules' .tools/light-crates.sh
-	@$(STAGE) clippy $(CARGO) clippy --locked --workspace --all-targets -- --deny warnings
+	@$(STAGE) clippy cargo clippy --locked --workspace --all-targets -- --deny warnings
 	@# Naming an example enables dev-dependencies, so features resolve as they did for clippy and nothing is checked twice.
 	@$(AS_CLIPPY) RUSTDOCFLAGS='--deny warnings' $(STAGE) rustdoc \
-		$(CARGO) doc --locked --workspace --exclude mesh30k-fuzz --no-deps --keep-going --lib --example lanes
+		cargo doc --locked --workspace --exclude mesh30k-fuzz --no-deps --keep-going --lib --example lanes
 
 .PHONY: doctests
 doctests:
-	@$(STAGE) doctests $(CARGO) test --locked --workspace --exclude mesh30k-fuzz --doc
+	@$(STAGE) doctests cargo test --locked --workspace --exclude mesh30k-fuzz --doc
 
 .PHONY: fmt
 fmt: ## format the code
@@ -138,7 +139,7 @@ fmt: ## format the code
 
 .PHONY: lint
 lint: ## run clippy only
-	@$(CARGO) clippy --locked --workspace --all-targets -- --deny warnings
+	@cargo clippy --locked --workspace --all-targets -- --deny warnings
 
 .PHONY: deny
 deny: ## check licences, bans, sources and security advisories of dependencies with cargo-deny

@@ -1,8 +1,6 @@
 #!/usr/bin/env bash
 # Builds RocksDB from the pinned librocksdb-sys crate once, as a static library in the user's cache directory.
-#
-#   .tools/rocksdb-compile.sh          builds it unless it is cached; prints progress to stderr
-#   .tools/rocksdb-compile.sh --path   prints the library's directory, without building it
+# Prints the library's directory to stdout, and progress to stderr.
 #
 # The crate compiles more than 300 files one by one. This unity build puts many sources into each unit, so it parses each header far less
 # often. Defines and flags match the crate's build.rs for Linux with the lz4 feature. `cargo build` also works without this script.
@@ -38,13 +36,6 @@ if [ "${1:-}" = --compile-unit ]; then
     exit 0
 fi
 
-action=build
-case "${1:-}" in
-'') ;;
---path) action=print-path ;;
-*) die "unknown argument $1; usage: rocksdb-compile.sh [--path]" ;;
-esac
-
 [ "$(uname -s)" = Linux ] || die "this script supports only Linux"
 command -v "$cxx" >/dev/null || die "no C++ compiler '$cxx'; run .tools/setup.sh"
 
@@ -55,10 +46,7 @@ compiler_id=$("$cxx" --version | head -n 1 | tr -cs 'A-Za-z0-9._' '-' | cut -c 1
 cache="${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k"
 target="$cache/rocksdb-$version-lz4-$compiler_id${MESH30K_MARCH:+-$MESH30K_MARCH}${MESH30K_OPTIMISE:+-O$MESH30K_OPTIMISE}"
 
-if [ "$action" = print-path ]; then
-    echo "$target"
-    exit 0
-fi
+echo "$target"
 [ ! -f "$target/librocksdb.a" ] || exit 0
 
 mkdir -p "$cache"
@@ -114,9 +102,9 @@ for name in lz4 lz4hc; do
     printf '#include "%s/liblz4/lib/%s.c"\n' "$lz4_dir" "$name" >"$BUILD_DIR/$name.cc"
 done
 
-# A unit takes up to about 1.5 GiB of memory while it compiles. Leave as much again for cargo, which may run beside it.
+# A unit takes up to about 1.5 GiB of memory while it compiles.
 jobs=${MESH30K_JOBS:-$(nproc)}
-memory_jobs=$(awk '/^MemAvailable/ { print int($2 / 3145728) }' /proc/meminfo)
+memory_jobs=$(awk '/^MemAvailable/ { print int($2 / 1572864) }' /proc/meminfo)
 [ "$jobs" -le "$memory_jobs" ] || jobs=$memory_jobs
 [ "$jobs" -ge 1 ] || jobs=1
 UNITS=$((chunks + 3))

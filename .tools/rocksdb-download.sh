@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# Installs conda-forge's shared build of the pinned RocksDB version in the user's cache directory, and prints the variables that
-# cargo needs:  eval "$(.tools/rocksdb-download.sh)"
+# Installs conda-forge's shared build of the pinned RocksDB version in the user's cache directory, and prints its directory.
 #
 # A binary that links this library loads it from the cache, so it is only for development. `make install` and releases use
 # .tools/rocksdb-compile.sh. Exits with 1 if micromamba is missing or conda-forge has no such build for this machine.
@@ -38,4 +37,4 @@ if [ ! -f "$library" ]; then
     flock 9
     [ -f "$library" ] || download
 fi
-printf 'export ROCKSDB_LIB_DIR=%q\n' "$link_dir"
+echo "$link_dir"

@@ -44,5 +44,5 @@ if uv_folder=$(.tools/uv.sh); then
     export PATH=$uv_folder:$PATH
 fi
 
-.tools/with-rocksdb.sh cargo nextest run --locked --workspace --tests --profile soak --run-ignored only --color never \
+cargo nextest run --locked --workspace --tests --profile soak --run-ignored only --color never \
     "${options[@]}" 2>&1 | tee "$log"

@@ -13,10 +13,6 @@ defaults:
   run:
     shell: bash
 
-env:
-  CARGO_INCREMENTAL: 0
-  CARGO_PROFILE_DEV_DEBUG: false
-
 jobs:
   soak:
     runs-on: ubuntu-24.04

@@ -17,10 +17,6 @@ defaults:
   run:
     shell: bash
 
-env:
-  CARGO_INCREMENTAL: 0
-  CARGO_PROFILE_DEV_DEBUG: false
-
 jobs:
   test:
     strategy:

@@ -23,8 +23,8 @@ programs=()
 for arch in "$@"; do
     program=target/$arch-unknown-linux-gnu/dist/mesh30k
     # If this failed in the next step, cargo would compile RocksDB with other flags.
-    $here/with-toolchain.sh "$arch" .tools/rocksdb-compile.sh
-    $here/with-toolchain.sh "$arch" .tools/with-rocksdb.sh --static cargo build --locked --profile dist --package mesh30k
+    $here/with-toolchain.sh "$arch" .tools/rocksdb-compile.sh >/dev/null
+    $here/with-toolchain.sh "$arch" .tools/with-static-rocksdb.sh cargo build --locked --profile dist --package mesh30k
     $here/check-portable.sh "$program"
     programs+=("$program")
 done

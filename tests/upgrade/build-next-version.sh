@@ -45,7 +45,7 @@ apply
 # A test inherits these from its runner, and some build scripts run again if they change.
 unset "${!CARGO_PKG_@}" "${!CARGO_MANIFEST_@}" OUT_DIR
 # Naming an example enables dev-dependencies, so features resolve as they did for the tests.
-CARGO_TARGET_DIR=$work/target .tools/with-rocksdb.sh cargo build --locked --workspace --bin mesh30k --example lanes >&2
+CARGO_TARGET_DIR=$work/target cargo build --locked --workspace --bin mesh30k --example lanes >&2
 mv "$work/target/debug/mesh30k" "$binary"
 rm -rf "$work"
 echo "$binary"

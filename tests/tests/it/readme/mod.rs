@@ -60,7 +60,7 @@ fn install_puts_the_binary_into_cargos_directory() {
     let output = Command::new("sh")
         .args(["-ec", &commands.script()])
         .current_dir(REPOSITORY)
-        .env("MAKEFLAGS", format!("BUILD_BINARY=true TARGET={}", target.display()))
+        .env("MAKEFLAGS", format!("CARGO_STATIC=true TARGET={}", target.display()))
         .env("CARGO_HOME", root.path())
         .env_remove("BINDIR")
         .env_remove("STAGE_TIMES")

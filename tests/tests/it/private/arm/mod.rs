@@ -28,7 +28,7 @@ const JOB_TIMEOUT: Duration = Duration::from_secs(600);
 const ALLOWLIST: &str = include_str!("../../../../../node/tasks/sandbox/src/worker/linux.rs");
 
 fn arm_binary() -> PathBuf {
-    let built = Path::new(ROOT).join("target/aarch64-unknown-linux-gnu/emulated/mesh30k");
+    let built = Path::new(ROOT).join("target/aarch64-unknown-linux-gnu/debug/mesh30k");
     let binary = std::env::var_os(BINARY_VARIABLE).map_or(built, PathBuf::from);
     assert!(binary.is_file(), "{} does not exist; run `make build-arm`, or set {BINARY_VARIABLE}", binary.display());
     binary
