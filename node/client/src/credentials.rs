@@ -73,7 +73,7 @@ impl ApiClient {
         path: &str,
         send: impl Fn(RequestBuilder<WithoutBody>) -> Answer,
     ) -> Result<Answer, ClientError> {
-        self.retried(self.known_token(), |token| send(authorized(self.agent.get(self.url(path)), token)))
+        self.retried(self.known_token(), &|token| send(authorized(self.agent.get(self.url(path)), token)))
     }
 
     /// Sends the POST request that `send` completes. Looks up the owner token first, because a node does not read the
@@ -83,7 +83,7 @@ impl ApiClient {
         path: &str,
         send: impl Fn(RequestBuilder<WithBody>) -> Answer,
     ) -> Result<Answer, ClientError> {
-        self.retried(self.token_if_available()?, |token| send(authorized(self.agent.post(self.url(path)), token)))
+        self.retried(self.token_if_available()?, &|token| send(authorized(self.agent.post(self.url(path)), token)))
     }
 
     /// Returns a POST request with the token, for a body that can be sent only once.
@@ -101,7 +101,7 @@ impl ApiClient {
 
     /// Sends a request. After status 401, looks up the owner token, which a restart may have changed, and sends the
     /// request again if the token is new.
-    fn retried(&self, token: Option<String>, send: impl Fn(Option<&str>) -> Answer) -> Result<Answer, ClientError> {
+    fn retried(&self, token: Option<String>, send: &dyn Fn(Option<&str>) -> Answer) -> Result<Answer, ClientError> {
         let answer = send(token.as_deref());
         let is_unauthorized = answer.as_ref().is_ok_and(|answer| answer.status() == StatusCode::UNAUTHORIZED);
         if !is_unauthorized || matches!(self.credentials, Credentials::Fixed(_)) {
