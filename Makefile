@@ -15,6 +15,7 @@ export PATH := $(if $(findstring :$(CARGO_BIN):,:$(PATH):),,$(CARGO_BIN):)$(PATH
 BINDIR ?= $(CARGO_BIN)
 DATA := $(or $(XDG_DATA_HOME),$(HOME)/.local/share)/mesh30k
 CARGO_STATIC := .tools/with-static-rocksdb.sh cargo
+NEXTEST := cargo nextest run --locked --workspace --no-tests warn
 STAGE := .tools/stage.sh
 # The environment that `cargo clippy -- --deny warnings` sets. With it, `cargo doc` reuses the crates that clippy has checked.
 AS_CLIPPY = RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver" \
@@ -45,15 +46,21 @@ install: ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bi
 	@PATH="$(USER_PATH)" .tools/install-binary.sh $(TARGET)/optimised/mesh30k "$(BINDIR)"
 
 .PHONY: test
-test: build-tests ## run all tests, check format, lints and rustdoc meanwhile, then run the demo once
-	@# Flush the build output now, so that it does not delay the first nodes' writes.
-	@$(STAGE) sync sync
-	@.tools/with-idle-checks.sh $(STAGE) tests .tools/run-tests.sh
-	@$(STAGE) demo $(MESH30K) testnet up --once --json $(ARGS)
-	@cat $(TARGET)/test-summary.txt
+test: build-tests ## run the quick tests, which need no root, browser or model (ARGS=FILTER runs some)
+	@$(STAGE) tests cargo test --locked --workspace --tests --no-fail-fast -- --quiet $(ARGS)
+	@echo "All tests passed."
+
+.PHONY: test-all
+test-all: test extended-tools verify doctests test-extended ## run everything that CI runs (needs root and micromamba)
+	@$(STAGE) demo $(MESH30K) testnet up --once --json
+
+.PHONY: test-extended
+test-extended: build-tests extended-tools ## run the tests in modules and folders named `extended` (ARGS=FILTER runs some)
+	@$(STAGE) 'extended modules' $(NEXTEST) --tests --run-ignored only --filterset 'test(extended::)' $(ARGS)
+	@$(STAGE) 'extended folders' $(NEXTEST) --test extended --profile extended --test-threads $$((3 * $$(nproc))) $(ARGS)
 
 .PHONY: soak
-soak: ## run the tests that are too slow for `make test` (needs root; ARGS=FILTER runs some, one at a time)
+soak: ## run the tests that are too slow for CI, or have a bound on speed (needs root; ARGS=FILTER runs some, one at a time)
 	@.tools/soak.sh $(ARGS)
 
 .PHONY: release-gate
@@ -105,7 +112,7 @@ fuzz: ## fuzz the decoders with libFuzzer (ARGS="MINUTES TARGET...", default: 10
 
 .PHONY: wire-fixtures
 wire-fixtures: build-tests ## add samples of new message variants to this release's folder in tests/fixtures
-	@WRITE_WIRE_FIXTURES=1 cargo nextest run --locked --workspace --tests --profile full every_variant_has_a_wire_fixture
+	@WRITE_WIRE_FIXTURES=1 cargo test --locked --workspace --tests every_variant_has_a_wire_fixture
 
 .PHONY: faults
 faults: ## simulate consensus and ledger under faults with 500 seeds (ARGS="FIRST COUNT", or one SEED for its trace)
@@ -120,11 +127,17 @@ build-tests:
 	@$(STAGE) build cargo build --locked --workspace --lib --bins --tests
 	@.tools/dependency-cache.sh save
 
+.PHONY: extended-tools
+extended-tools:
+	@.tools/setup.sh --extended
+	@for name in browser clients checkers; do $(STAGE) "tools: $$name" .tools/$$name.sh; done
+
 .PHONY: verify
-verify: ## check format, lints, rustdoc and that the pure crates have no heavy dependencies
+verify: ## check format, lints, rustdoc and the rules for dependencies
 	@$(STAGE) format cargo fmt --all --check
 	@$(STAGE) 'dependency rules' .tools/light-crates.sh
-	@$(STAGE) clippy cargo clippy --locked --workspace --all-targets -- --deny warnings
+	@$(STAGE) cargo-deny .tools/deny.sh
+	@$(STAGE) clippy $(MAKE) --no-print-directory lint
 	@# Naming an example enables dev-dependencies, so features resolve as they did for clippy and nothing is checked twice.
 	@$(AS_CLIPPY) RUSTDOCFLAGS='--deny warnings' $(STAGE) rustdoc \
 		cargo doc --locked --workspace --exclude mesh30k-fuzz --no-deps --keep-going --lib --example lanes
@@ -140,6 +153,7 @@ fmt: ## format the code
 .PHONY: lint
 lint: ## run clippy only
 	@cargo clippy --locked --workspace --all-targets -- --deny warnings
+	@cargo clippy --locked --workspace --test extended -- --deny warnings
 
 .PHONY: deny
 deny: ## check licences, bans, sources and security advisories of dependencies with cargo-deny

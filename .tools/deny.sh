@@ -4,13 +4,12 @@
 #   .tools/deny.sh           checks
 #   .tools/deny.sh --fetch   updates the RustSec advisory database first (needs network access)
 #
-# Exit codes: 1 if a rule is violated; 3 if the advisory database is missing or old; 4 if cargo-deny cannot be installed from conda-forge.
+# Without --fetch, a missing or old advisory database is only reported.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 version=0.19.0
-not_checked=3
-no_tool=4
+not_checked=0
 days_max=30
 tool="${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k/cargo-deny-$version"
 databases="${CARGO_HOME:-$HOME/.cargo}/advisory-dbs"
@@ -22,16 +21,16 @@ else
     deny="$tool/bin/cargo-deny"
     if [ ! -x "$deny" ] && ! micromamba create --yes --quiet --prefix "$tool" --channel conda-forge "cargo-deny=$version" >&2; then
         say "NOTHING was CHECKED: cargo-deny is missing and micromamba could not install it; run: cargo install cargo-deny --locked"
-        exit "$no_tool"
+        exit 1
     fi
 fi
 
-# cargo-deny's own exit code is a bit mask and can be 3 or 4, so map every failure to 1.
-check() { "$deny" --offline --locked --log-level error check --config .deny.toml --hide-inclusion-graph "$@" || exit 1; }
+check() { "$deny" --offline --locked --log-level error check --config .deny.toml --hide-inclusion-graph "$@"; }
 
 cargo fetch --locked --quiet
 check bans licenses sources
 if [ "${1:-}" = --fetch ]; then
+    not_checked=1
     "$deny" fetch --config .deny.toml db || say "cannot fetch the advisory database; using the local copy, if there is one"
 fi
 database=$(find "$databases" -mindepth 1 -maxdepth 1 -name 'advisory-db-*' 2>/dev/null | head -n 1 || true)

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Lists the build tools that are missing on this machine, and installs them if the package manager is apt.
 #
-#   .tools/setup.sh           for building: a C++ compiler, libclang with its headers, make and Rust
-#   .tools/setup.sh --tests   for testing, also: rustfmt, clippy, cargo-nextest and the small programs that the tests run
+#   .tools/setup.sh              for building: a C++ compiler, libclang with its headers, make and Rust
+#   .tools/setup.sh --tests      also for `make test`: the small programs that its tests run
+#   .tools/setup.sh --extended   also for `make test-all`: rustfmt, clippy, cargo-nextest, a browser and other large programs
+#   .tools/setup.sh --soak       also for `make soak`
 #
-# With SOAK=1, it also checks the system packages that `make soak` needs.
 # Asks before installing, unless CI=true or YES=1. With another package manager it prints the command to run and exits.
 set -euo pipefail
 
@@ -13,11 +14,14 @@ nextest_version=0.9.143
 say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
 
-want_tests=no
+# Each level includes those before it.
+build=0 tests=1 extended=2 soak=3
 case "${1:-}" in
-'') ;;
---tests) want_tests=yes ;;
-*) die "unknown argument $1; usage: setup.sh [--tests]" ;;
+'') level=$build ;;
+--tests) level=$tests ;;
+--extended) level=$extended ;;
+--soak) level=$soak ;;
+*) die "unknown argument $1; usage: setup.sh [--tests|--extended|--soak]" ;;
 esac
 
 has() { command -v "$@" >/dev/null 2>&1; }
@@ -53,37 +57,40 @@ has cc || lacks "a C compiler (for lz4 and the linker)" gcc libc6-dev
 has_libclang || lacks "libclang with its headers (for the RocksDB bindings)" libclang-dev
 has make || lacks "make" make
 has_rust || has rustup || has curl || lacks "curl (to download rustup)" curl ca-certificates
-# Without these packages, .tools/run-tests.sh skips a few tests.
-optional=()
-if [ "$want_tests" = yes ]; then
+if ((level >= tests)); then
     # Native jobs run the system's Python, and the other tests run the first one on the PATH.
     { [ -x /usr/bin/python3 ] && python3 -c 'import ensurepip' 2>/dev/null; } || lacks "Python with venv (for tests of the SDK)" python3 python3-venv
     has curl || lacks "curl (for tests of the API)" curl ca-certificates
     has git || lacks "git (for tests of upgrades)" git
     has minisign || lacks "minisign (for tests of signed updates)" minisign
-    has hledger || optional+=(hledger)
-    has tmux || optional+=(tmux)
-    has ssh-agent || optional+=(openssh-client)
-fi
-if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ]; then
-    has ss || lacks "ip and ss (for tests of the network)" iproute2
-    [ "$(id -u)" -ne 0 ] || has nft || lacks "nft (for tests with NAT routers)" nftables
-    has bwrap || lacks "bwrap (to confine native jobs)" bubblewrap
-    has perl || lacks "Perl (to run as a native job)" perl
     has xz || lacks "xz (for tests of updates)" xz-utils
-    has faketime || lacks "faketime (for tests with wrong clocks)" faketime
+    [ "$(uname)" != Linux ] || has bwrap || lacks "bwrap (to confine native jobs)" bubblewrap
 fi
-if [ "${SOAK:-}" = 1 ]; then
-    [ -x /usr/sbin/sshd ] || lacks "sshd (to run as a job, and to compare --together with ssh)" openssh-server
-    has mpicc || lacks "Open MPI (to run with --nodes)" libopenmpi-dev
-    has socat || lacks "socat (as Open MPI's remote shell)" socat
-    has qemu-aarch64 || lacks "qemu-aarch64 (to run the ARM64 binary)" qemu-user
-    has miniupnpd || lacks "miniupnpd (to test port mapping)" miniupnpd-nftables miniupnpd
+if ((level >= extended)); then
+    [ "$(id -u)" -eq 0 ] || die "these tests need root, for network namespaces and mounts; \`make test\` does not"
+    has micromamba || die "these tests need micromamba; see https://mamba.readthedocs.io"
+    has ss || lacks "ip and ss (for tests of the network)" iproute2
+    has nft || lacks "nft (for tests with NAT routers)" nftables
+    has faketime || lacks "faketime (for tests with wrong clocks)" faketime
+    has hledger || lacks "hledger (to check the accounting journal)" hledger
+    has tmux || lacks "tmux (for tests in a terminal)" tmux
+    has ssh-agent || lacks "ssh-agent (to hold keys)" openssh-client
+    has nginx /usr/sbin/nginx || lacks "nginx (as a reverse proxy)" nginx-light
+    has perl || lacks "Perl (to run as a native job)" perl
+    [ -x /usr/bin/java ] || lacks "Java (to run as a native job)" default-jdk-headless
+    /usr/bin/python3 -c 'import numpy' 2>/dev/null || lacks "NumPy (to run as a native job)" python3-numpy
     { has skopeo && has umoci && has docker-registry; } ||
         lacks "skopeo, umoci and docker-registry (to test container images)" skopeo umoci docker-registry
     has ffmpeg || lacks "ffmpeg (to run as a native job)" ffmpeg
     has npm || lacks "npm (to install model clients and Playwright)" npm
     has chromium chromium-browser google-chrome || lacks "Chromium (to call a model from a page)" chromium
+fi
+if ((level >= soak)); then
+    [ -x /usr/sbin/sshd ] || lacks "sshd (to run as a job, and to compare --together with ssh)" openssh-server
+    has mpicc || lacks "Open MPI (to run with --nodes)" libopenmpi-dev
+    has socat || lacks "socat (as Open MPI's remote shell)" socat
+    has qemu-aarch64 || lacks "qemu-aarch64 (to run the ARM64 binary)" qemu-user
+    has miniupnpd || lacks "miniupnpd (to test port mapping)" miniupnpd-nftables miniupnpd
     compgen -G '/usr/lib/python3.*/test/test_concurrent_futures*' >/dev/null ||
         lacks "Python with venv and CPython's tests (to test the executor)" python3-full
     { has clang-14 && has wasm-ld-14 && [ -d /usr/include/wasm32-wasi ]; } ||
@@ -130,11 +137,6 @@ if [ ${#missing[@]} -gt 0 ]; then
     fi
 fi
 
-if [ ${#optional[@]} -gt 0 ] && has apt-get; then
-    say "optional packages to install with apt: ${optional[*]}"
-    { agreed && (apt_install "${optional[@]}"); } || say "they were not installed, so the tests that need them are skipped"
-fi
-
 # Asks, and then runs a command. $1 says why.
 offer() {
     say "$1; to install it: $2"
@@ -152,10 +154,9 @@ if ! has_rust; then
     hash -r
     has_rust || die "an older Rust is still in use; put $cargo_bin first on the PATH, and check \`rustup show\`"
 fi
-if [ "$want_tests" = yes ]; then
+if ((level >= extended)); then
     cargo fmt --version &>/dev/null || offer "rustfmt is missing" "rustup component add rustfmt"
     cargo clippy --version &>/dev/null || offer "clippy is missing" "rustup component add clippy"
-    # .tools/run-tests.sh needs this output format.
-    [[ $(cargo nextest list --help 2>/dev/null) == *oneline* ]] ||
+    cargo nextest show-config version &>/dev/null ||
         offer "cargo-nextest (the test runner) is missing or too old" "cargo install cargo-nextest --locked --force --version $nextest_version"
 fi

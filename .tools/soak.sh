@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make soak`: prepares and runs the ignored tests. It skips none, so a test that lacks a requirement fails.
+# `make soak`: prepares and runs the ignored tests outside modules named `extended`. A test that lacks a requirement fails.
 #
 #   .tools/soak.sh             runs all of them, several at a time (.config/nextest.toml)
 #   .tools/soak.sh FILTER...   runs the matching ones, one at a time and with live output
@@ -9,13 +9,9 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 log=${CARGO_TARGET_DIR:-target}/soak.log
 
-die() { printf 'soak: %s\n' "$*" >&2; exit 1; }
-
 # Some tests would install their tools themselves, but that would race with other tests and disturb them.
 prepare_all() {
-    [ "$(id -u)" -eq 0 ] || die "the tests need root, for network namespaces, mounts and control groups"
-    command -v micromamba >/dev/null || die "the tests need micromamba; see https://mamba.readthedocs.io"
-    SOAK=1 .tools/setup.sh --tests
+    .tools/setup.sh --soak
     for name in uv checkers browser clients soak-clients lab llama-rpc wasi-programs; do
         .tools/stage.sh "tools: $name" ".tools/$name.sh" >/dev/null
     done
@@ -28,7 +24,7 @@ prepare_all() {
 
 # The selected tests may need none of these tools. A test that lacks one fails.
 prepare_some() {
-    SOAK=1 .tools/setup.sh --tests || true
+    .tools/setup.sh --soak || true
     .tools/checkers.sh || true
     make --no-print-directory build-tests
 }
@@ -44,5 +40,5 @@ if uv_folder=$(.tools/uv.sh); then
     export PATH=$uv_folder:$PATH
 fi
 
-cargo nextest run --locked --workspace --tests --profile soak --run-ignored only --color never \
+cargo nextest run --locked --workspace --lib --test '*' --profile soak --run-ignored only --color never \
     "${options[@]}" 2>&1 | tee "$log"

@@ -83,9 +83,9 @@ jobs:
       # These tests pin job results and state roots, and use the real seccomp filter.
       - name: Test the sandbox and the ledger on this architecture
         run: |
-          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component rustfmt,clippy
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
           .tools/setup.sh --tests
-          cargo nextest run --locked --package mesh30k-sandbox --package mesh30k-ledger
+          cargo test --locked --package mesh30k-sandbox --package mesh30k-ledger
 
   # Nothing is published for macOS, so the draft does not wait for this job.
   macos:

@@ -47,7 +47,7 @@ jobs:
           # The runner's own Rust is newer, and its clippy has other lints.
           RUSTUP_TOOLCHAIN: 1.95.0
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
-        if: ${{ !cancelled() }}
+        if: ${{ !cancelled() && matrix.user == 'root' }}
         with:
           name: junit-${{ matrix.user }}
-          path: target/nextest/full/junit.xml
+          path: target/nextest/extended/junit.xml

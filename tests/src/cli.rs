@@ -12,7 +12,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::mesh::TestMesh;
 use crate::program::program;
 use crate::tasks::wasi_program;
-use crate::wait::wait_until;
+use crate::wait::{OUTCOME_TIMEOUT, wait_until};
+
+/// The exit code of `mesh30k run` if the task is refused, or a part has no result.
+pub const MESH_FAILED: i32 = 125;
 
 /// The timeout for one command.
 const COMMAND_MAX: Duration = Duration::from_secs(60);
@@ -58,6 +61,11 @@ impl Shell {
             .with("MESH30K_API", &layout.nodes.first().expect("a mesh has a node").api_url())
             .with("MESH30K_KEYS", layout.keys_dir().to_str().expect("its folder is UTF-8"))
             .with("MESH30K_PASSPHRASE", passphrase.trim())
+    }
+
+    /// Like [`Self::of`], but the commands use node `number`.
+    pub fn at(home: &Path, mesh: &TestMesh, number: u32) -> Self {
+        Self::of(home, mesh).with("MESH30K_API", &mesh.node(number).api_url())
     }
 
     /// Returns the home directory, which is also the working directory of commands.
@@ -124,6 +132,23 @@ impl Shell {
         let answer = self.run(&command.split(' ').collect::<Vec<_>>());
         assert_eq!(answer.code, Some(0), "{command}: {answer:?}");
         answer.stdout
+    }
+
+    /// Runs a shell script that must succeed, and returns its standard output.
+    #[track_caller]
+    pub fn script_ok(&self, script: &str) -> String {
+        let output = self.paste("script", script).ended();
+        assert_eq!(output.code, Some(0), "{script}: {output:?}");
+        output.stdout
+    }
+
+    /// Repeats `command` until it prints `words`, and returns that output. Each run must succeed.
+    #[track_caller]
+    pub fn wait_for_output(&self, command: &str, words: &str) -> String {
+        wait_until(&format!("`{words}` from `{command}`"), OUTCOME_TIMEOUT, || {
+            let said = self.run_ok(command);
+            if unwrapped(&said).contains(words) { Ok(said) } else { Err(said) }
+        })
     }
 
     /// Starts `mesh30k arguments..` in the background. Only one such command may run at a time.

@@ -1,11 +1,13 @@
 //! Harness for whole-system tests, which run the real `mesh30k` binary.
 //!
 //! - [`mesh`] starts a small mesh of node processes, and kills or restarts them.
+//! - [`member`] sets up a private mesh with `init` and `join`, and [`native`] runs native jobs on it.
+//! - [`stand_in`] is a model server that a test controls.
 //! - [`cli`] runs commands in an isolated home directory. [`program`] locates the binary, and [`tools`] other programs.
 //! - [`guide`] runs the commands of a documentation page.
 //! - [`load`] sends payments continuously and records each acknowledgement.
 //! - [`chain`] fetches the final blocks, and [`history`] checks the acknowledgements against them.
-//! - [`tasks`] runs paid tasks, and [`audit`] checks their payments against the ledger.
+//! - [`tasks`] and [`requester`] run paid tasks, and [`audit`] checks their payments against the ledger.
 //! - [`internet`] simulates NAT routers and faulty links with network namespaces.
 //! - [`clock`] sets the system clock of one node.
 //! - [`dice`] makes seeded random choices.
@@ -23,9 +25,14 @@ pub mod guide;
 pub mod history;
 pub mod internet;
 pub mod load;
+pub mod member;
 pub mod mesh;
+pub mod native;
 pub mod program;
+pub mod readme;
+pub mod requester;
 pub mod speed;
+pub mod stand_in;
 pub mod store;
 pub mod tasks;
 pub mod tools;

@@ -107,6 +107,15 @@ impl TestMesh {
         })
     }
 
+    /// Starts a validator, and an observer that has no money from the genesis.
+    pub fn start_with_newcomer() -> Self {
+        Self::start_with(2, 1, 20, |layout| {
+            let newcomer = layout.nodes[1].account_key().unwrap().public();
+            layout.genesis.accounts.retain(|account| !account.policy.contains(&newcomer));
+            layout.write().unwrap();
+        })
+    }
+
     /// Returns the layout of the mesh's files and nodes.
     #[must_use]
     pub const fn layout(&self) -> &Layout {

@@ -12,7 +12,6 @@ pub const PROGRAM_VARIABLE: &str = "CARGO_BIN_EXE_mesh30k";
 /// Panics if the binary does not exist.
 #[must_use]
 pub fn program() -> PathBuf {
-    allow_idle_checks();
     let named = std::env::var_os(PROGRAM_VARIABLE).map(PathBuf::from);
     let found = named.unwrap_or_else(|| {
         // The current executable is target/debug/deps/TEST or target/debug/HELPER, so search two parent directories.
@@ -27,16 +26,4 @@ pub fn program() -> PathBuf {
         found.display()
     );
     found
-}
-
-/// Tells `.tools/with-idle-checks.sh` that it may start clippy, rustdoc and the doctests.
-///
-/// nextest has no hook between two tests. It runs these groups after the timing tests and the unit tests, which the
-/// checks must not disturb.
-fn allow_idle_checks() {
-    if matches!(std::env::var("NEXTEST_TEST_GROUP").as_deref(), Ok("busy" | "system"))
-        && let Some(path) = std::env::var_os("START_CHECKS_FILE")
-    {
-        std::fs::write(path, "").unwrap();
-    }
 }

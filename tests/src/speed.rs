@@ -1,16 +1,9 @@
 //! Time limits that tolerate machine stalls. A [stall witness](mesh30k_testnet::witness) detects the stalls.
 //!
 //! An attempt passes if it meets its limit. An attempt that exceeds the limit fails the test, unless a witness process
-//! woke late during the attempt. In that case the attempt is *void* (not counted), and the test repeats it:
+//! woke late during the attempt. In that case the attempt is *void* (not counted), and the test repeats it.
 //!
-//! ```text
-//! let mut bound = SpeedBound::new("leader failover", Duration::from_secs(3));
-//! while bound.needs_attempt() {
-//!     mesh.kill(leader);
-//!     bound.measure(|| wait_until("a new leader", OUTCOME_TIMEOUT, ...));
-//!     mesh.restart(leader);
-//! }
-//! ```
+//! Only soak tests have such limits.
 
 use std::sync::mpsc::{TryRecvError, sync_channel};
 use std::thread;
@@ -20,7 +13,6 @@ use mesh30k_runtime::clock::wall_us;
 use mesh30k_testnet::witness::{REPEATS_MAX, Witness, is_stall};
 
 use crate::program::program;
-use crate::wait::Stopwatch;
 
 /// The interval at which the witness processes wake during an attempt, in microseconds.
 const TICK_US: i64 = 5_000;
@@ -55,65 +47,20 @@ impl Attempt {
     }
 }
 
-/// A time limit for an action in a test.
-pub struct SpeedBound {
-    what: String,
-    bound: Duration,
-    witness: Witness,
-    voids: usize,
-    needs_attempt: bool,
-}
-
-impl SpeedBound {
-    /// Creates the time limit and starts the witness processes.
-    ///
-    /// # Panics
-    /// Panics if the processes cannot be started.
-    #[must_use]
-    pub fn new(what: &str, bound: Duration) -> Self {
-        let witness = Witness::per_cpu(&program()).expect("the stall witnesses start");
-        Self { what: what.to_owned(), bound, witness, voids: 0, needs_attempt: true }
-    }
-
-    /// Returns whether another attempt is needed: either none has run yet, or the last one was discarded because of a
-    /// stall.
-    #[must_use]
-    pub const fn needs_attempt(&self) -> bool {
-        self.needs_attempt
-    }
-
-    /// Runs `action` once and checks its run time against the limit.
-    ///
-    /// # Panics
-    /// Same as [`Self::judge`].
-    #[track_caller]
-    pub fn measure(&mut self, action: impl FnOnce()) {
-        let started = Stopwatch::start();
-        self.judge(|| {
-            action();
-            started.elapsed()
-        });
-    }
-
-    /// Runs `action` once and checks the duration that it returns against the limit.
-    ///
-    /// # Panics
-    /// Panics if the duration exceeds the limit and the machine did not stall. Also panics if the machine
-    /// stalled and no repeats are left.
-    #[track_caller]
-    pub fn judge(&mut self, action: impl FnOnce() -> Duration) {
-        let (took, late_us) = watch(&mut self.witness, action);
-        let Self { what, bound, .. } = self;
+/// Asserts that the duration that `action` returns is at most `bound`. Repeats `action` if the machine stalled.
+///
+/// # Panics
+/// Also panics if the machine stalled in every attempt.
+#[track_caller]
+pub fn assert_within(what: &str, bound: Duration, mut action: impl FnMut() -> Duration) {
+    let mut witness = Witness::per_cpu(&program()).expect("the stall witnesses start");
+    for voids in 0.. {
+        let (took, late_us) = watch(&mut witness, &mut action);
         let facts = format!("{what} took {took:.0?}, the bound is {bound:?}; a stall witness woke {late_us} us late");
-        let attempt = Attempt::judge(took, self.bound, late_us, self.voids);
-        self.needs_attempt = attempt == Attempt::Void;
-        match attempt {
-            Attempt::Met => {}
+        match Attempt::judge(took, bound, late_us, voids) {
+            Attempt::Met => return,
             Attempt::Missed => panic!("too slow: {facts}"),
-            Attempt::Void => {
-                self.voids += 1;
-                eprintln!("TIMING VOID, repeating: {facts}");
-            }
+            Attempt::Void => eprintln!("TIMING VOID, repeating: {facts}"),
             Attempt::NotJudged => panic!("the machine stalled in every attempt; retry when it is idle: {facts}"),
         }
     }

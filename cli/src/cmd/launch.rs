@@ -263,9 +263,14 @@ mod tests {
         assert_server_with_a_name_accepts(Ipv4Addr::LOCALHOST.into());
     }
 
-    #[test]
-    fn server_with_a_name_accepts_ipv6() {
-        TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).expect("this test needs IPv6");
-        assert_server_with_a_name_accepts(Ipv6Addr::LOCALHOST.into());
+    mod extended {
+        use super::*;
+
+        #[test]
+        #[ignore = "needs IPv6: make test-all"]
+        fn server_with_a_name_accepts_ipv6() {
+            TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).expect("this test needs IPv6");
+            assert_server_with_a_name_accepts(Ipv6Addr::LOCALHOST.into());
+        }
     }
 }

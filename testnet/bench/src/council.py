@@ -27,7 +27,7 @@ options = parser.parse_args()
 
 os.environ["MESH30K"] = str(options.program)
 # `mesh30k-bench` puts the module beside this script.
-sys.path.append(str(Path(__file__).parent / "../../../tests/tests/it/serving"))
+sys.path.append(str(Path(__file__).parent / "../../../tests/tests/extended/serving"))
 from lab import Lab
 
 with Lab() as lab:

@@ -23,7 +23,7 @@ import urllib.request
 from pathlib import Path
 
 # `mesh30k-bench` puts the module beside this script.
-sys.path.append(str(Path(__file__).parent / "../../../tests/tests/it/serving"))
+sys.path.append(str(Path(__file__).parent / "../../../tests/tests/extended/serving"))
 import tiny_models
 
 LITELLM = "litellm[proxy]==1.108.22"
@@ -38,7 +38,7 @@ SPLIT_LIMIT_MIB, SPLIT_TOKENS, SPLIT_TURNS = 240, 64, 15  # the model needs 324 
 
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("--program", required=True, type=Path, help="the mesh30k binary")
-parser.add_argument("--stand-in", type=Path, default=Path(__file__).parent / "../../../tests/tests/it/models/stand_in.py")
+parser.add_argument("--stand-in", type=Path, default=Path(__file__).parent / "../../../tests/src/stand_in.py")
 cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
 parser.add_argument("--venv", type=Path, default=cache / "mesh30k/litellm", help="where LiteLLM is installed")
 parser.add_argument("--requests", type=int, default=200, help="samples of the time to the first token")

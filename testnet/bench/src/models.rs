@@ -8,8 +8,8 @@ use clap::Args;
 use crate::program;
 use crate::script::Script;
 
-const STAND_IN: (&str, &str) = ("stand_in.py", include_str!("../../../tests/tests/it/models/stand_in.py"));
-const TINY_MODELS: (&str, &str) = ("tiny_models.py", include_str!("../../../tests/tests/it/serving/tiny_models.py"));
+const STAND_IN: (&str, &str) = ("stand_in.py", include_str!("../../../tests/src/stand_in.py"));
+const TINY_MODELS: (&str, &str) = ("tiny_models.py", include_str!("../../../tests/tests/extended/serving/tiny_models.py"));
 
 /// Arguments of the model benchmark.
 #[derive(Args, Debug)]

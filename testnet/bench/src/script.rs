@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use crate::folder::Folder;
 
 /// The module with which a script starts a private mesh.
-pub(crate) const LAB: (&str, &str) = ("lab.py", include_str!("../../../tests/tests/it/serving/lab.py"));
+pub(crate) const LAB: (&str, &str) = ("lab.py", include_str!("../../../tests/tests/extended/serving/lab.py"));
 
 /// A script's file name and text.
 type Source = (&'static str, &'static str);

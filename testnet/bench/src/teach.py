@@ -26,7 +26,7 @@ parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("--program", type=Path, default=os.environ.get("MESH30K"), required="MESH30K" not in os.environ, help="the mesh30k binary")
 os.environ["MESH30K"] = str(parser.parse_args().program)
 sys.dont_write_bytecode = True
-sys.path.append(str(Path(__file__).resolve().parents[3] / "tests/tests/it/serving"))
+sys.path.append(str(Path(__file__).resolve().parents[3] / "tests/tests/extended/serving"))
 from lab import INSTALLED, Lab
 from teaching import script
 

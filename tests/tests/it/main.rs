@@ -1,46 +1,26 @@
-//! Whole-system tests that run the real binary. `tests/README.md` describes the modules.
+//! The whole-system tests of `make test`: at least one for each capability, with real nodes.
+//!
+//! They need no root, browser or model, and must pass on a busy machine. Other tests belong in `../extended`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-mod accounts;
-mod acting;
-mod adversarial;
 mod agents;
-mod api;
-mod awards;
 mod blobs;
-mod byzantine;
 mod carbon;
-mod chaos;
-mod clients;
 mod concurrent_payments;
 mod conflicts;
-mod dashboard;
-mod edge_cases;
+mod events;
+mod failover;
 mod fixtures;
-mod founding;
 mod governance;
-mod healing;
-mod health;
-mod jepsen;
+mod help;
 mod join;
-mod lead_times;
 mod market;
+mod mcp;
 mod models;
-mod nat;
-mod native;
-mod operations;
+mod native_jobs;
 mod plans;
-mod pool;
-mod private;
-mod python_jobs;
+mod private_mesh;
 mod readme;
-mod reports;
 mod safety;
-mod scale;
-mod serving;
-mod signing;
-mod tasks;
-mod terminal;
-mod test_network;
-mod timing;
-mod tuning;
+mod status;
+mod wasi_jobs;

@@ -7,10 +7,10 @@ use mesh30k_ledger::operation::{Operation, Propose, Vote};
 use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{Hash, ProposalId, Scope, SectorId};
+use mesh30k_tests::cli::MESH_FAILED;
 use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::requester::Requester;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
-
-use crate::tasks::{MESH_FAILED, Requester};
 
 /// Opens a proposal, on which Alice votes yes.
 fn approve(mesh: &TestMesh, kind: ProposalKind) -> ProposalId {

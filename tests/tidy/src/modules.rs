@@ -20,11 +20,13 @@ pub(crate) fn dead_files(tree: &Tree) -> Vec<String> {
     dead.map(|(path, _)| format!("{path}: not reachable through any `mod` declaration")).collect()
 }
 
-/// Finds packages with more than one integration test binary. Each binary adds a full link step.
+/// Finds packages with more than one integration test binary besides `extended`. Each binary adds a full link step.
 pub(crate) fn test_programs(tree: &Tree) -> Vec<String> {
     let mut programs: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (path, _) in tree.ending(".rs").filter(|(path, _)| is_root(path, tree)) {
-        if let Some((package, _)) = path.rsplit_once("/tests/") {
+        if let Some((package, root)) = path.rsplit_once("/tests/")
+            && root != "extended/main.rs"
+        {
             programs.entry(package).or_default().push(path);
         }
     }

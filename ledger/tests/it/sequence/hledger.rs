@@ -42,40 +42,48 @@ fn sums(totals: &Totals) -> [(&'static str, i128); 7] {
     .map(|(name, sum)| (name, if name == "equity:minted" { -i128::from(sum.0) } else { i128::from(sum.0) }))
 }
 
-#[test]
-fn hledger_balances_match_ledger() {
-    let mut driver = Driver::new(6);
-    driver.keep_journal();
-    driver.run(2_000, 2_000, |_| {});
-    hledger(driver.journal(), &["check"]);
-    let printed = hledger(driver.journal(), &["balance", "--flat", "--no-total", "--empty", "-O", "csv"]);
-    let mut found: BTreeMap<&str, i128> = printed.lines().skip(1).map(row).collect();
-    assert!(found.len() > super::driver::PEOPLE, "{} accounts", found.len());
-    assert_eq!(found.values().sum::<i128>(), 0, "what there is was minted");
+mod extended {
+    use super::*;
 
-    let totals = driver.totals();
-    for (name, sum) in sums(&totals) {
-        assert_eq!(found.remove(name).unwrap_or(0), sum, "{name}");
-    }
-    let mut kinds: BTreeMap<&str, i128> = BTreeMap::new();
-    for (name, sum) in found {
-        let (kind, id) = name.rsplit_once(':').unwrap();
-        let (free, staked) = driver.account(&id.parse().unwrap());
-        let expected = if kind == "assets:free" { free } else { staked };
-        assert_eq!(sum, i128::from(expected), "{name}");
-        *kinds.entry(kind).or_default() += sum;
-    }
-    let owned = [("assets:free", totals.balances.0), ("assets:staked", totals.stakes.0)];
-    assert_eq!(kinds, owned.map(|(kind, sum)| (kind, i128::from(sum))).into(), "the totals cover every account");
-}
+    #[test]
+    #[ignore = "needs hledger: make test-all"]
+    fn hledger_balances_match_ledger() {
+        let mut driver = Driver::new(6);
+        driver.keep_journal();
+        driver.run(2_000, 2_000, |_| {});
+        hledger(driver.journal(), &["check"]);
+        let printed = hledger(driver.journal(), &["balance", "--flat", "--no-total", "--empty", "-O", "csv"]);
+        let mut found: BTreeMap<&str, i128> = printed.lines().skip(1).map(row).collect();
+        assert!(found.len() > crate::sequence::driver::PEOPLE, "{} accounts", found.len());
+        assert_eq!(found.values().sum::<i128>(), 0, "what there is was minted");
 
-/// Checks that hledger validates its input: a journal that is off by 1 uFTNS is rejected.
-#[test]
-fn hledger_rejects_unbalanced_journal() {
-    let entry = |minted: &str| {
-        format!("2027-01-15 opening  ; 1 ms\n    assets:free:a  1.000000 FTNS\n    equity:minted  -{minted} FTNS\n\n")
-    };
-    hledger(&entry("1.000000"), &["check"]);
-    let refused = std::panic::catch_unwind(|| hledger(&entry("1.000001"), &["check"]));
-    assert!(refused.is_err(), "an entry that does not balance was taken");
+        let totals = driver.totals();
+        for (name, sum) in sums(&totals) {
+            assert_eq!(found.remove(name).unwrap_or(0), sum, "{name}");
+        }
+        let mut kinds: BTreeMap<&str, i128> = BTreeMap::new();
+        for (name, sum) in found {
+            let (kind, id) = name.rsplit_once(':').unwrap();
+            let (free, staked) = driver.account(&id.parse().unwrap());
+            let expected = if kind == "assets:free" { free } else { staked };
+            assert_eq!(sum, i128::from(expected), "{name}");
+            *kinds.entry(kind).or_default() += sum;
+        }
+        let owned = [("assets:free", totals.balances.0), ("assets:staked", totals.stakes.0)];
+        assert_eq!(kinds, owned.map(|(kind, sum)| (kind, i128::from(sum))).into(), "the totals cover every account");
+    }
+
+    /// Checks that hledger validates its input: a journal that is off by 1 uFTNS is rejected.
+    #[test]
+    #[ignore = "needs hledger: make test-all"]
+    fn hledger_rejects_unbalanced_journal() {
+        let entry = |minted: &str| {
+            format!(
+                "2027-01-15 opening  ; 1 ms\n    assets:free:a  1.000000 FTNS\n    equity:minted  -{minted} FTNS\n\n"
+            )
+        };
+        hledger(&entry("1.000000"), &["check"]);
+        let refused = std::panic::catch_unwind(|| hledger(&entry("1.000001"), &["check"]));
+        assert!(refused.is_err(), "an entry that does not balance was taken");
+    }
 }

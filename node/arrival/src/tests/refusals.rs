@@ -16,7 +16,7 @@ use mesh30k_types::time::TimeUs;
 
 use super::super::wire::{AnswerGroup, Bundled, ClusterLeadTimes, EventAnswers, Message, MessageCodec};
 use super::super::*;
-use super::fixture::{AGENTS, Trio, cluster_of, context, host_key, operator, signed, unsigned};
+use super::fixture::{AGENTS, Trio, cluster_of, context, host_key, signed, unsigned};
 use super::until::holds_within;
 
 /// Test fixture that starts invalid events on node 1 and tracks the expected refusal counters.

@@ -371,7 +371,7 @@ def main():
     enter_venv((cache / "mesh30k/native-baselines").resolve())
     os.environ["MESH30K"] = str(options.program.resolve())
     # `mesh30k-bench` puts lab.py and registry.py beside this script.
-    tests = HERE / "../../../../tests/tests/it"
+    tests = HERE / "../../../../tests/tests/extended"
     sys.path += [str(options.sdk.resolve()), str(tests / "serving"), str(tests / "native")]
     from lab import Lab
 

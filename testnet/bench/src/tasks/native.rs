@@ -9,7 +9,7 @@ use crate::program;
 use crate::script::{LAB, Script};
 
 const HYPERQUEUE: (&str, &str) = ("hq_baseline.py", include_str!("hq_baseline.py"));
-const REGISTRY: (&str, &str) = ("registry.py", include_str!("../../../../tests/tests/it/native/registry.py"));
+const REGISTRY: (&str, &str) = ("registry.py", include_str!("../../../../tests/tests/extended/native/registry.py"));
 const SDK_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cli/sdk");
 
 /// Arguments of the native benchmark.

@@ -1,8 +1,9 @@
 //! Checks that the README and the tutorial show no command that their tests do not run.
 
 use mesh30k_tests::guide::{Commands, blocks};
+use mesh30k_tests::readme::{GOVERN, README, TEST_NETWORK, section};
 
-use super::{ASK, CONNECT, FIRST_TASK, GOVERN, INSTALL, README, TEST_NETWORK, TUTORIAL, section};
+use super::{ASK, CONNECT, FIRST_TASK, INSTALL, TUTORIAL};
 
 /// The command that no test can run, because it runs the tests.
 const TEST_RUNNER: &str = "make test";

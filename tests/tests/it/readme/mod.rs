@@ -13,12 +13,11 @@ use std::process::Command;
 
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::guide::{self, Commands};
+use mesh30k_tests::member::Member;
+use mesh30k_tests::native::machine;
 use mesh30k_tests::program::program;
+use mesh30k_tests::readme::section;
 
-use crate::native::machine;
-use crate::private::Member;
-
-const README: &str = include_str!("../../../../README.md");
 const TUTORIAL: &str = include_str!("../../../../docs/tutorial/first-five-minutes.md");
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
@@ -26,22 +25,6 @@ const INSTALL: &str = "Install";
 const CONNECT: &str = "Run a node";
 const FIRST_TASK: &str = "Run a task";
 const ASK: &str = "Ask several models";
-/// The sections that `test_network` runs.
-pub(crate) const TEST_NETWORK: &str = "Launch or join a public test network";
-pub(crate) const GOVERN: &str = "Vote or freeze";
-
-#[track_caller]
-pub(crate) fn section(heading: &str) -> &'static str {
-    guide::section(README, heading)
-}
-
-/// Runs shell commands that must succeed, and returns their stdout.
-#[track_caller]
-pub(crate) fn succeeds(shell: &Shell, script: &str) -> String {
-    let output = shell.paste("readme", script).ended();
-    assert_eq!(output.code, Some(0), "{script}: {output:?}");
-    output.stdout
-}
 
 fn write_script(path: &Path, line: &str) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -88,9 +71,9 @@ fn start_node(name: &'static str, command: &str, tools: &Path) -> Member {
 /// Runs the README's question. Programs stand in for the models, as in the tutorial.
 fn ask_several_models(shell: &Shell) {
     for model in ["terse", "wordy", "large"] {
-        succeeds(shell, &format!("mesh30k agent attach {model} --skill infer --save --no-trial -- echo 11:15"));
+        shell.script_ok(&format!("mesh30k agent attach {model} --skill infer --save --no-trial -- echo 11:15"));
     }
-    assert_eq!(succeeds(shell, &Commands::of(section(ASK)).script()).trim(), "11:15");
+    assert_eq!(shell.script_ok(&Commands::of(section(ASK)).script()).trim(), "11:15");
 }
 
 /// A script stands in for ffmpeg. `native::real_programs` runs the real one.
@@ -100,7 +83,7 @@ fn two_machines_connect_and_run_the_first_jobs() {
     write_script(&tools.path().join("ffmpeg"), r#"[ "$1" = -i ] && cp "$2" "$3""#);
     let mut commands = Commands::of(section(CONNECT));
     let ana = start_node("ana", commands.take("init"), tools.path());
-    let token = succeeds(&ana.shell, commands.take("invite"));
+    let token = ana.shell.script_ok(commands.take("invite"));
     let mut ben = start_node("ben", &commands.take("join").replace("TOKEN", token.trim()), tools.path());
     commands.finish();
 

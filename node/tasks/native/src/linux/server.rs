@@ -128,17 +128,22 @@ fn gpu_devices() -> Vec<HostPath> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn server_with_a_memory_limit_cannot_start_a_process() {
-        let can_fork = |memory_bytes_max: Option<u64>| {
-            let mut command = Command::new("/bin/sh");
-            command.args(["-c", "echo started; /bin/sh -c : && exit"]);
-            confine(&mut command, Grants { memory_bytes_max, ..Grants::default() }).unwrap();
-            let output = command.output().unwrap();
-            assert_eq!(output.stdout, b"started\n");
-            output.status.success()
-        };
-        assert!(can_fork(None));
-        assert!(!can_fork(Some(1 << 30)));
+    mod extended {
+        use super::*;
+
+        #[test]
+        #[ignore = "needs Linux 6.2 with Landlock: make test-all"]
+        fn server_with_a_memory_limit_cannot_start_a_process() {
+            let can_fork = |memory_bytes_max: Option<u64>| {
+                let mut command = Command::new("/bin/sh");
+                command.args(["-c", "echo started; /bin/sh -c : && exit"]);
+                confine(&mut command, Grants { memory_bytes_max, ..Grants::default() }).unwrap();
+                let output = command.output().unwrap();
+                assert_eq!(output.stdout, b"started\n");
+                output.status.success()
+            };
+            assert!(can_fork(None));
+            assert!(!can_fork(Some(1 << 30)));
+        }
     }
 }

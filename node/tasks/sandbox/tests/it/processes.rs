@@ -72,27 +72,6 @@ async fn inspect_worker(is_foreign: bool, check: fn(i32)) {
 }
 
 #[tokio::test]
-async fn worker_closes_inherited_descriptors() {
-    inspect_worker(false, |pid| {
-        // Only root can list the descriptors of a process that is not dumpable.
-        for fd in fs::read_dir(format!("/proc/{pid}/fd")).expect("this test needs root") {
-            assert!(!fs::read_link(fd.unwrap().path()).unwrap().ends_with("leaked"));
-        }
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn foreign_worker_has_its_own_idle_autogroup() {
-    inspect_worker(true, |pid| {
-        let autogroup = fs::read_to_string(format!("/proc/{pid}/autogroup")).expect("this test needs autogroups");
-        // Field 6 is the session.
-        assert!(stat(pid)[3] == pid.to_string() && autogroup.contains("nice 19"), "{autogroup}");
-    })
-    .await;
-}
-
-#[tokio::test]
 async fn foreign_workers_yield_to_the_owner() {
     let host = observed_host();
     let meters = [FuelMeter::unlimited(), FuelMeter::unlimited()];
@@ -168,4 +147,31 @@ async fn worker_has_no_environment_and_dies_with_the_node() {
     node.kill().and_then(|()| node.wait()).unwrap();
     until(|| stat(pid).is_empty()).await;
     assert!(environment.is_empty());
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs root: make test-all"]
+    async fn worker_closes_inherited_descriptors() {
+        inspect_worker(false, |pid| {
+            // Only root can list the descriptors of a process that is not dumpable.
+            for fd in fs::read_dir(format!("/proc/{pid}/fd")).expect("this test needs root") {
+                assert!(!fs::read_link(fd.unwrap().path()).unwrap().ends_with("leaked"));
+            }
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs a kernel with autogroups: make test-all"]
+    async fn foreign_worker_has_its_own_idle_autogroup() {
+        inspect_worker(true, |pid| {
+            let autogroup = fs::read_to_string(format!("/proc/{pid}/autogroup")).expect("this test needs autogroups");
+            // Field 6 is the session.
+            assert!(stat(pid)[3] == pid.to_string() && autogroup.contains("nice 19"), "{autogroup}");
+        })
+        .await;
+    }
 }

@@ -126,17 +126,22 @@ fn seccomp_alone_denies_real_access() {
 }
 
 #[test]
-fn landlock_alone_denies_real_access() {
-    match real_access(|| landlock().unwrap()) {
-        (RulesetStatus::FullyEnforced, allowed) => assert_eq!(allowed, [false; 5]),
-        // Older kernels do not restrict TCP.
-        (RulesetStatus::PartiallyEnforced, allowed) => assert_eq!(allowed[..4], [false; 4]),
-        (RulesetStatus::NotEnforced, _) => panic!("this test needs Landlock"),
-    }
-}
-
-#[test]
 fn description_says_whether_landlock_is_missing() {
     let is_missing = matches!(on_own_thread(|| landlock().unwrap()), RulesetStatus::NotEnforced);
     assert_eq!(confinement().contains("no Landlock"), is_missing);
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs Landlock: make test-all"]
+    fn landlock_alone_denies_real_access() {
+        match real_access(|| landlock().unwrap()) {
+            (RulesetStatus::FullyEnforced, allowed) => assert_eq!(allowed, [false; 5]),
+            // Older kernels do not restrict TCP.
+            (RulesetStatus::PartiallyEnforced, allowed) => assert_eq!(allowed[..4], [false; 4]),
+            (RulesetStatus::NotEnforced, _) => panic!("this test needs Landlock"),
+        }
+    }
 }

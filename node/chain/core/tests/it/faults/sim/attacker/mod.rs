@@ -1,7 +1,7 @@
 //! An attacker that holds the keys of one validator and sends hand-made Raft frames.
 //!
 //! It shares no logic with a real validator, so no check on the sending side restrains it. It never follows a leader
-//! and never votes for a block. The fault simulation and the process tests in `tests/tests/it/byzantine` both use it.
+//! and never votes for a block. The fault simulation and the process tests in `tests/tests/extended/byzantine` both use it.
 
 mod wire;
 

@@ -1,0 +1,67 @@
+//! Unmodified programs give the same files on three machines, which are network namespaces, as in a local run.
+
+use std::time::Duration;
+
+use mesh30k_tests::cli::MESH_FAILED;
+use mesh30k_tests::member::Member;
+use mesh30k_tests::native::{exits, machine, start, started, write};
+
+use super::lan::Lan;
+
+const SCRIPT_MAX: Duration = Duration::from_secs(900);
+
+const SIMULATION: &str = "import sys, numpy
+seed = int(sys.argv[2])
+numpy.save(f'out/{seed}.npy', numpy.random.default_rng(seed).integers(0, 100, 1000).cumsum())";
+
+/// The encoder's output depends on its number of threads.
+const LOCAL_RUN: &str = "mkdir videos out
+for n in 1 2 3 4; do
+  ffmpeg -v error -f lavfi -i testsrc=duration=$n:size=160x120 \"videos/clip $n.mov\"
+  ffmpeg -v error -i \"videos/clip $n.mov\" -threads 1 \"out/clip $n.mp4\"
+  xz -T1 <\"videos/clip $n.mov\" >\"out/clip $n.xz\"
+done
+python3 -m venv venv
+venv/bin/pip install -r requirements.txt
+for seed in $(seq 20); do venv/bin/python simulate.py --seed $seed; done
+make -C src
+rm src/*.o
+mv out local";
+
+const MESH_RUN: &str = "run='mesh30k run --remote --out mesh'
+$run --each videos/ -- ffmpeg -i {} -threads 1 out/{name}.mp4
+$run --each videos/ -- sh -c 'xz -T1 >\"out/$1.xz\"' sh {name}
+$run --environment requirements.txt --array 1-20 -- python simulate.py --seed {index}
+$run --mount src/ -- make -C src
+diff -r local mesh
+mesh/answer";
+
+#[test]
+#[ignore = "needs root, ffmpeg, xz, uv and PyPI: make soak"]
+fn ffmpeg_numpy_make_and_xz_match_a_local_run() {
+    let ana = machine("ana");
+    write(&ana, "requirements.txt", "numpy==2.3.4\n");
+    write(&ana, "simulate.py", SIMULATION);
+    write(&ana, "src/Makefile", "../out/answer: main.o answer.o\n\tcc -o $@ $^\n");
+    write(&ana, "src/main.c", "int answer(void);\nint main(void) { return answer() != 42; }\n");
+    write(&ana, "src/answer.c", "int answer(void) { return 42; }\n");
+    succeeds(&ana, LOCAL_RUN);
+
+    succeeds(&Lan::start(ana).founder, MESH_RUN);
+}
+
+#[test]
+#[ignore = "needs uv and PyPI: make soak"]
+fn python_project_gets_its_locked_versions_and_its_own_package() {
+    let ana = started("ana", "init", "lab");
+    succeeds(&ana, "uv init --package --name lab --python /usr/bin/python3; uv add --raw six; uv lock -P six==1.15.0");
+    write(&ana, "src/lab/__init__.py", "import six\ndef main(): assert six.__version__ == '1.15.0'");
+    succeeds(&ana, "mesh30k run --project -- env -C / lab");
+    exits(&ana, MESH_FAILED, "uv add --frozen idna; mesh30k run --project -- lab", &["run `uv lock`"]);
+}
+
+#[track_caller]
+fn succeeds(user: &Member, script: &str) {
+    let output = start(user, "script", script).ended_within(SCRIPT_MAX);
+    assert_eq!(output.code, Some(0), "{output:?}");
+}

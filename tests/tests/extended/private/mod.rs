@@ -1,0 +1,22 @@
+//! Private meshes, set up with the commands that a user types.
+
+mod arm;
+mod clocks;
+mod confinement;
+mod damage;
+mod debug_log;
+mod durability;
+mod failover;
+mod freezes;
+mod incompatible;
+mod invitations;
+mod models;
+mod nat;
+mod pruning;
+mod recovery;
+mod rolling_upgrade;
+mod serving;
+mod split_model;
+mod strangers;
+mod tunnels;
+mod upgrades;

@@ -1,6 +1,0 @@
-//! Edge cases of the binary: user mistakes and hostile input. Decoders, ledger rules and limits are tested in their own
-//! crates.
-
-mod help;
-mod offline;
-mod running;
