@@ -41,14 +41,14 @@ macro_rules! tagged_enum {
 /// Defines `Rejection` with [`tagged_enum`]. Rows are grouped by severity, and each also has a description and an error code.
 macro_rules! rejections {
     ($($severity:ident { $(
-        #[doc = $description:literal]
+        $(#[doc = $description:literal])+
         $tag:literal $code:literal $variant:ident $(($($value:tt)+))? $({ $($fields:tt)+ })?
             => $message:literal $(, $argument:expr)*;
     )+ })+) => {
         tagged_enum! {
             /// The reason why the ledger rejected a transaction. In JSON, the name of the variant is its error code.
             pub enum Rejection { $($(
-                #[doc = $description]
+                $(#[doc = $description])+
                 #[serde(rename = $code)]
                 $tag $variant $(($($value)+))? $({ $($fields)+ })? => $message $(, $argument)*;
             )+)+ }
@@ -58,7 +58,7 @@ macro_rules! rejections {
             code: $code,
             tag: $tag,
             severity: Severity::$severity,
-            description: $description.trim_ascii_start(),
+            description: concat!($($description),+).trim_ascii_start(),
         },)+)+];
 
         impl Rejection {

@@ -1,5 +1,8 @@
 //! Lint: public library items must be documented.
 
+use std::collections::BTreeMap;
+
+use crate::lines::unwrapped;
 use crate::mask::mask;
 use crate::tree::Tree;
 
@@ -13,13 +16,16 @@ pub(crate) fn undocumented(tree: &Tree) -> Vec<String> {
         let mut documented = false;
         let mut brackets = 0;
         let mut in_trait = false;
-        for (number, (code, raw)) in mask(text).lines().zip(text.lines()).enumerate() {
+        let masked = mask(text);
+        let whole_lines = BTreeMap::from_iter(unwrapped(&masked));
+        for (number, (code, raw)) in masked.lines().zip(text.lines()).enumerate() {
             let declaration = code.trim();
             if raw.trim_start().starts_with("///") || declaration.starts_with("$(#[") {
                 documented = true;
             } else if brackets > 0 || declaration.starts_with("#[") {
                 brackets = (brackets + code.matches('[').count()).saturating_sub(code.matches(']').count());
             } else {
+                let declaration = whole_lines.get(&(number + 1)).map_or(declaration, String::as_str);
                 if !documented && is_item(declaration, in_trait) {
                     violations.push(format!("{path}:{}: undocumented: {declaration}", number + 1));
                 }
@@ -65,6 +71,8 @@ fn finds_undocumented_item() {
         &library("/// A.\npub trait A {\n    fn b(&self);\n    fn c(&self, d: u8);\n}\nfn e(f: u8) {}"),
         ":4",
     );
+    crate::finds(undocumented, &library("pub fn a()\n-> Result<B, C> {"), "a/src/b.rs:1");
+    crate::passes(undocumented, &library("pub fn a(\n    &self,\n) -> B {"));
     crate::passes(undocumented, &library("/// A.\n#[derive(\n    Debug,\n)]\npub struct A {\n    pub b: u8,\n}"));
     crate::passes(
         undocumented,

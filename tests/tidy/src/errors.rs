@@ -1,5 +1,6 @@
 //! Lints for untyped errors: a `String` as an error type, and decisions that depend on the wording of a message.
 
+use crate::lines::unwrapped;
 use crate::mask::mask;
 use crate::tree::Tree;
 
@@ -57,7 +58,7 @@ pub(crate) fn wording(tree: &Tree) -> Vec<String> {
     let mut violations = Vec::new();
     let files = [".rs", ".js", ".py"].into_iter().flat_map(|ending| product_code(tree, ending));
     for (path, text) in files.filter(|(path, _)| !FOREIGN_ERRORS.contains(path)) {
-        for (line, _) in (1..).zip(text.lines()).filter(|(_, code)| searches_message(code)) {
+        for (line, _) in unwrapped(text).into_iter().filter(|(_, code)| searches_message(code)) {
             violations.push(format!("{path}:{line}: decide by a code or a variant, not by the wording of a message"));
         }
     }
@@ -120,6 +121,7 @@ fn finds_decisions_on_wording() {
     for code in [r#"reason.contains("frozen")"#, "error.to_string().starts_with(PAUSED)", r#"it.detail == "busy""#] {
         crate::finds(wording, &[("a.rs", code)], "a.rs:1");
     }
+    crate::finds(wording, &[("a.rs", "error\n    .to_string()\n    .contains(\n\"busy\",\n)")], "a.rs:1");
     crate::finds(wording, &[("a.js", "detail.startsWith('free')")], "a.js:1");
     for code in ["reason.contains(char::is_control)", "error == WorkError::Busy", r#"finish_reason == "length""#] {
         crate::passes(wording, &[("a.rs", code)]);

@@ -20,6 +20,7 @@ mod dependencies;
 mod documents;
 mod errors;
 mod labels;
+mod lines;
 mod mask;
 mod mechanisms;
 mod metrics;

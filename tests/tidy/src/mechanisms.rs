@@ -3,6 +3,7 @@
 //! Copies of a mechanism come to behave differently under faults. This lint looks for the code with which a copy
 //! usually starts. It skips tests and examples, because a test may need an independent oracle.
 
+use crate::lines::unwrapped;
 use crate::tree::Tree;
 
 /// A mechanism that exists once.
@@ -11,7 +12,7 @@ struct Mechanism {
     name: &'static str,
     /// The start of the paths of its implementation.
     home: &'static str,
-    /// Patterns that reveal a copy, each with a line that it must find. `…` matches any text within a line.
+    /// Patterns that reveal a copy, each with a line that it must find. `…` matches any text within an unwrapped line.
     signs: &'static [(&'static str, &'static str)],
     /// The starts of other paths that may match, each with the reason.
     exemptions: &'static [(&'static str, &'static str)],
@@ -245,9 +246,13 @@ impl Mechanism {
         let without_harmless = |line: &str| HARMLESS.iter().fold(line.to_owned(), |rest, it| rest.replace(*it, ""));
         let mut suspects = Vec::new();
         for (path, text) in tree.ending(".rs").filter(|(path, _)| is_product(path) && !path.starts_with(self.home)) {
-            let before_tests = text.lines().take_while(|line| !line.ends_with("mod tests {"));
-            for (number, line) in (1..).zip(before_tests) {
-                if !line.trim_start().starts_with("//") && has_sign(line) && has_sign(&without_harmless(line)) {
+            // Unwrapping is slow, and few files can match.
+            if !signs.iter().any(|pieces| has_words(text, pieces)) {
+                continue;
+            }
+            let before_tests = text.split("mod tests {\n").next().unwrap_or_default();
+            for (number, line) in unwrapped(before_tests) {
+                if has_sign(&line) && has_sign(&without_harmless(&line)) {
                     suspects.push((path, number));
                 }
             }
@@ -287,6 +292,10 @@ fn is_product(path: &str) -> bool {
     path.contains("/src/") && !path.split('/').any(|name| matches!(name, "tests" | "tests.rs"))
 }
 
+fn has_words(text: &str, pieces: &[&str]) -> bool {
+    pieces.iter().flat_map(|piece| piece.split([' ', '.', '(', ')', '[', '<'])).all(|word| text.contains(word))
+}
+
 fn contains_in_order(line: &str, pieces: &[&str]) -> bool {
     pieces.iter().try_fold(line, |rest, piece| Some(rest.split_once(piece)?.1)).is_some()
 }
@@ -312,4 +321,15 @@ fn exemption_covers_one_mechanism_while_it_is_needed() {
     let is_unused = |text| unused_exemptions(&Tree::of(&[(path, text)])).iter().any(|it| it.starts_with(path));
     assert!(is_unused("") && !is_unused("options.append(true)"));
     crate::finds(copies, &[(path, "options.append(true)\npause *= 2;")], "mesh30k_backoff");
+}
+
+#[test]
+fn finds_wrapped_copy() {
+    for copy in [
+        "pause\n    .saturating_mul(2)\n    .min(MAX)",
+        "router.route(\n    \"/new\",\n    get(new),\n)",
+        "let Inbound {\n    peer,\n    body,\n} = request;",
+    ] {
+        crate::finds(copies, &[("node/src/a.rs", copy)], "a.rs:1");
+    }
 }

@@ -1,5 +1,6 @@
 //! Lint: every node setting must have an effect.
 
+use crate::lines::unwrapped;
 use crate::mask::mask;
 use crate::tree::Tree;
 
@@ -11,8 +12,9 @@ const TABLE: &str = "node/config/src/schema.rs";
 /// `self` in a file that defines settings.
 pub(crate) fn unread(tree: &Tree) -> Vec<String> {
     let is_source = |path: &str| (path.starts_with("node/") || path.starts_with("cli/")) && !path.contains("tests");
+    let code = |text| unwrapped(&mask(text)).into_iter().map(|(_, line)| line + "\n").collect();
     let sources: Vec<String> =
-        tree.ending(".rs").filter(|(path, _)| is_source(path)).map(|(_, text)| mask(text)).collect();
+        tree.ending(".rs").filter(|(path, _)| is_source(path)).map(|(_, text)| code(text)).collect();
     let is_read = |section: &str, field: &str| {
         sources.iter().any(|text| {
             let owners = [section, "settings"].into_iter().chain(text.contains("Settings {").then_some("self"));
@@ -34,6 +36,7 @@ pub(crate) fn unread(tree: &Tree) -> Vec<String> {
 fn finds_unread_setting() {
     let table = (TABLE, "    key(\n        \"node.region\", Kind::Region),");
     crate::passes(unread, &[table, ("node/src/a.rs", "config.node.region.parse()")]);
+    crate::passes(unread, &[table, ("node/src/a.rs", "config\n    .node\n    .region")]);
     crate::finds(unread, &[table, ("node/src/a.rs", "self.region; node.region_x; // node.region")], "node.region");
     crate::finds(unread, &[table, ("node/src/tests.rs", "config.node.region")], "node.region");
 }

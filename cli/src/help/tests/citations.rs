@@ -133,8 +133,8 @@ fn cited_commands<'a>(root: &Command, path: &str, text: &'a str) -> Vec<Vec<&'a 
             before.trim_end_matches("exec ").strip_suffix(' ').is_some_and(|it| it.ends_with(char::is_alphabetic));
         let is_code = before.ends_with(['`', '(']) || before.matches("```").count() % 2 == 1;
         // Hashes and file formats have tags that start with the project's name.
-        let is_tag =
-            before.ends_with("b\"") || before.ends_with("derive(\"") || matches!(words[..], [.., "v1" | "v2" | "v3"]);
+        let is_derived = before.strip_suffix('"').is_some_and(|call| call.trim_end().ends_with("derive("));
+        let is_tag = before.ends_with("b\"") || is_derived || matches!(words[..], [.., "v1" | "v2" | "v3"]);
         let has_option = words.iter().any(|word| word.starts_with("--"));
         if !is_tag && if is_noun { is_command(&words) && has_option } else { is_code || is_command(&words) } {
             cited.push(words);

@@ -52,6 +52,20 @@ fn constants(source: &str) -> Vec<String> {
     code.split("const ").skip(1).filter_map(declaration).collect()
 }
 
+/// Removes what wrapping adds to a declaration: string continuations, and the spaces and trailing
+/// commas at line breaks. Other text in strings stays as it is.
+fn without_layout(declaration: &str) -> String {
+    let mut result = String::new();
+    for (index, piece) in declaration.split('"').enumerate() {
+        if index % 2 == 0 {
+            result += &piece.replace(' ', "").replace(",)", ")").replace(",]", "]").replace(",}", "}");
+        } else {
+            result += &format!("\"{}\"", piece.replace("\\ ", ""));
+        }
+    }
+    result
+}
+
 fn files_below(path: PathBuf) -> Vec<PathBuf> {
     if path.is_file() {
         return vec![path];
@@ -83,7 +97,8 @@ fn no_rule_has_changed() {
     });
     let stored = String::from_utf8(stored).unwrap();
     assert!(stored.contains("REVEAL_WINDOW_MS") && stored.contains("MAX_LEASES"), "the file lacks known rules");
-    let changed: Vec<&str> = stored.lines().filter(|line| !current.contains(*line)).collect();
+    let current: BTreeSet<String> = current.iter().map(|line| without_layout(line)).collect();
+    let changed: Vec<&str> = stored.lines().filter(|line| !current.contains(&without_layout(line))).collect();
     assert!(changed.is_empty(), "these rules have changed; edit their lines only for a new name: {changed:#?}");
 }
 
@@ -92,4 +107,12 @@ fn finds_constants_but_not_functions() {
     let source =
         "pub const A_1: [u8; 2] =\n    [1, 2];\nconst fn b(c: u8) {\n    d();\n}\nconst MAX_FETCHED: u8 = 1;\n";
     assert_eq!(constants(source), ["A_1: [u8; 2] = [1, 2]"]);
+}
+
+#[test]
+fn comparison_ignores_only_layout() {
+    let rule = without_layout(r#"[f(1), "a b"]"#);
+    assert_eq!(rule, without_layout(r#"[ f( 1, ), "a \ b", ]"#));
+    assert_ne!(rule, without_layout(r#"[f(2), "a b"]"#));
+    assert_ne!(rule, without_layout(r#"[f(1), "ab"]"#));
 }
