@@ -77,7 +77,9 @@ pub(crate) fn citations(tree: &Tree) -> Vec<String> {
     let mut violations = Vec::new();
     for (path, text) in tree.ending(".rs") {
         for (number, (code, raw)) in mask(text).lines().zip(text.lines()).enumerate() {
-            let Some((at, _)) = raw.match_indices("//").find(|(at, _)| code[*at..].trim().is_empty()) else { continue };
+            let Some((at, _)) = raw.match_indices("//").find(|(at, _)| starts_comment(raw, code, *at)) else {
+                continue;
+            };
             let words: Vec<&str> =
                 raw[at..].split([' ', '`', '"', ',', ';', ':']).filter(|word| !word.is_empty()).collect();
             let foreign = words.iter().enumerate().filter(|(at, word)| {
@@ -97,6 +99,11 @@ pub(crate) fn citations(tree: &Tree) -> Vec<String> {
         }
     }
     violations
+}
+
+/// Returns whether the slashes at `at` start a comment, and are not in a string that ends the line.
+fn starts_comment(line: &str, masked: &str, at: usize) -> bool {
+    masked[at..].trim().is_empty() && mask(&line[..=at]).ends_with('/')
 }
 
 /// Returns whether a word looks like a citation: a section number in parentheses, or a file name that starts with a
