@@ -55,19 +55,16 @@ impl GroupId {
     pub const KEY_BYTES: usize = 13;
 
     /// Returns the id of the global group.
-    #[must_use]
     pub const fn global(epoch: u32, generation: u32) -> Self {
         Self { kind: GroupKind::Global, sector: 0, epoch, generation }
     }
 
     /// Returns the id of a sector's group.
-    #[must_use]
     pub const fn sector(sector: u32, epoch: u32, generation: u32) -> Self {
         Self { kind: GroupKind::Sector, sector, epoch, generation }
     }
 
     /// Returns the fixed-width big-endian encoding, used as the group's storage key prefix and as its id on the wire.
-    #[must_use]
     pub fn key(&self) -> [u8; Self::KEY_BYTES] {
         let mut key = [0; Self::KEY_BYTES];
         key[0] = match self.kind {
@@ -81,7 +78,6 @@ impl GroupId {
     }
 
     /// Decodes the output of [`Self::key`]. Returns `None` for any other input.
-    #[must_use]
     pub fn from_key(key: &[u8]) -> Option<Self> {
         let key: &[u8; Self::KEY_BYTES] = key.try_into().ok()?;
         let number = |at: usize| key[at..at + 4].iter().fold(0_u32, |n, byte| (n << 8) | u32::from(*byte));

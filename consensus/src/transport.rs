@@ -28,7 +28,6 @@ pub enum RaftLane {
 
 impl RaftLane {
     /// Returns the maximum request size on this lane. Responses are always small.
-    #[must_use]
     pub const fn max_request_bytes(self) -> usize {
         match self {
             Self::Vote => OVERHEAD_BYTES,

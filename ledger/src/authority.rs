@@ -58,7 +58,6 @@ pub enum AuthorityError {
 
 impl Authority {
     /// Starts with the validator set of the genesis.
-    #[must_use]
     pub fn of(genesis: &Genesis) -> Self {
         Self {
             context: genesis.context(),
@@ -72,7 +71,6 @@ impl Authority {
 
     /// Resumes from the last two validator-set changes without verifying them. The caller must have verified them
     /// earlier.
-    #[must_use]
     pub fn resume(genesis: &Genesis, last: &[ValidatorSetChange]) -> Self {
         let mut authority = Self::of(genesis);
         for handover in last {
@@ -83,9 +81,6 @@ impl Authority {
 
     /// Verifies and applies the given validator-set changes in order. To process a stream of changes without buffering
     /// it, call [`Self::pass`] for each one.
-    ///
-    /// # Errors
-    /// Returns an error for the first invalid change.
     pub fn led_by(genesis: &Genesis, validator_set_changes: &[ValidatorSetChange]) -> Result<Self, AuthorityError> {
         let mut authority = Self::of(genesis);
         for (number, handover) in (1..).zip(validator_set_changes) {
@@ -95,19 +90,16 @@ impl Authority {
     }
 
     /// Returns the chain context.
-    #[must_use]
     pub const fn context(&self) -> &ChainContext {
         &self.context
     }
 
     /// Returns the current validator set.
-    #[must_use]
     pub const fn validators(&self) -> &ValidatorSet {
         &self.validators
     }
 
     /// Returns the current epoch and round.
-    #[must_use]
     pub const fn place(&self) -> (Epoch, Round) {
         (self.epoch, self.round)
     }

@@ -22,7 +22,6 @@ pub const MAX_BLOCK_WEIGHT: u64 = 60_000;
 
 impl SignedHeader {
     /// Returns the signed header of a block.
-    #[must_use]
     pub const fn of(block: &Block) -> Self {
         Self { header: block.header, signature: block.proposer_signature }
     }
@@ -41,7 +40,6 @@ pub struct Block {
 
 impl Block {
     /// Builds a block: sets the header's `tx_root` and signs the header.
-    #[must_use]
     pub fn sign(
         mut header: Header,
         transactions: Vec<SignedTransaction>,
@@ -54,19 +52,16 @@ impl Block {
     }
 
     /// Returns the block id.
-    #[must_use]
     pub fn id(&self) -> BlockId {
         self.header.id()
     }
 
     /// Returns the total weight of the transactions. A fee is the weight times the base fee.
-    #[must_use]
     pub fn weight(&self) -> u64 {
         self.transactions.iter().map(|signed| signed.tx.weight()).fold(0, u64::saturating_add)
     }
 
     /// Computes the Merkle root over the hashes of the encoded transactions.
-    #[must_use]
     pub fn transactions_root(transactions: &[SignedTransaction]) -> Hash {
         let mut digester = Digester::new();
         let leaves: Vec<Hash> = transactions.iter().map(|signed| digester.digests(signed).leaf).collect();
@@ -74,7 +69,6 @@ impl Block {
     }
 
     /// Returns whether `key` signed the header for this chain.
-    #[must_use]
     pub fn is_signed_by(&self, key: &PublicKey, context: &ChainContext) -> bool {
         SignedHeader::of(self).is_signed_by(key, context)
     }

@@ -40,9 +40,6 @@ pub enum CheckpointError {
 impl Checkpoint {
     /// Checks that a block is consistent with the checkpoint. An earlier block must not have a higher epoch, and a
     /// later block must not have a lower one.
-    ///
-    /// # Errors
-    /// Returns [`CheckpointError::Block`] if the block conflicts with the checkpoint.
     pub fn check_block(&self, height: Height, epoch: Epoch, block: BlockId) -> Result<(), CheckpointError> {
         let fits = match height.cmp(&self.height) {
             Ordering::Less => epoch <= self.epoch,
@@ -53,9 +50,6 @@ impl Checkpoint {
     }
 
     /// Applies [`Self::check_block`] to a header.
-    ///
-    /// # Errors
-    /// Returns [`CheckpointError::Block`] if the header conflicts with the checkpoint.
     pub fn check_header(&self, header: &Header) -> Result<(), CheckpointError> {
         self.check_block(header.height, header.epoch, header.id())
     }

@@ -35,7 +35,6 @@ pub enum CodecError {
 impl CodecError {
     /// Returns whether decoding stopped at an enum variant that this build does not have. A later version may have
     /// appended it, so the sender may be honest.
-    #[must_use]
     pub fn is_unknown_variant(&self) -> bool {
         // Borsh has no error kind for this. A test pins its text.
         matches!(self, Self::Malformed { reason: text, .. } if text.starts_with("Unexpected variant tag"))
@@ -43,7 +42,6 @@ impl CodecError {
 }
 
 /// Returns the canonical encoding of a value.
-#[must_use]
 pub fn encode<T: BorshSerialize + ?Sized>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(256);
     encode_into(value, &mut bytes);

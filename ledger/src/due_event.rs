@@ -62,7 +62,6 @@ pub enum DueEvent {
 
 impl DueEvent {
     /// Returns this event's leaf hash in the outcomes tree.
-    #[must_use]
     pub fn leaf(&self) -> Hash {
         Hash::derive("mesh30k due leaf v1", &[&encode(self)])
     }

@@ -133,9 +133,6 @@ const DOMAINS: [&[u8]; 6] = [
 ];
 
 /// Exports the state by calling `each` for every line, without a line terminator.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn export(state: &dyn StateRead, mut each: impl FnMut(String)) -> Result<(), StateError> {
     each(text(&Head { format: FORMAT.into(), tip: query::tip(state)? })?);
     for domain in DOMAINS {
@@ -177,7 +174,6 @@ fn text<T: Serialize>(value: &T) -> Result<String, StateError> {
 }
 
 /// Returns the kind and JSON form of the record under a key, or `None` if it has no JSON form.
-#[must_use]
 pub fn record(key: &[u8], value: &[u8]) -> Option<(&'static str, Value)> {
     let form = form_of(key)?;
     Some((form.kind, (form.to_json)(key, value)?))

@@ -21,13 +21,11 @@ pub struct BaseFee(pub u64);
 
 impl BaseFee {
     /// Creates a base fee from whole uFTNS.
-    #[must_use]
     pub const fn whole(uftns: u64) -> Self {
         Self(uftns.saturating_mul(1_000_000))
     }
 
     /// Returns the fee for `weight`, rounded up.
-    #[must_use]
     pub fn fee(self, weight: u64) -> Uftns {
         let millionths = u128::from(self.0).saturating_mul(u128::from(weight));
         Uftns(u64::try_from(millionths.div_ceil(MILLIONTHS)).unwrap_or(u64::MAX))

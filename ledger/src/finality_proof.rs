@@ -40,9 +40,6 @@ pub enum FinalityProofError {
 
 impl FinalityProof {
     /// Verifies the proof against the genesis.
-    ///
-    /// # Errors
-    /// Returns the first check that fails.
     pub fn verify(&self, genesis: &Genesis) -> Result<(), FinalityProofError> {
         let authority = Authority::led_by(genesis, &self.validator_set_changes)?;
         check(&authority, &self.header, &self.commitment, &self.certificate)
@@ -50,9 +47,6 @@ impl FinalityProof {
 }
 
 /// Like [`FinalityProof::verify`], for a caller that has already verified the validator-set changes.
-///
-/// # Errors
-/// Returns the first check that fails.
 pub fn check(
     authority: &Authority,
     header: &Header,

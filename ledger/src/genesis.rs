@@ -130,21 +130,16 @@ pub enum GenesisError {
 
 impl Genesis {
     /// Returns the genesis hash, which is also the parent of block 1.
-    #[must_use]
     pub fn hash(&self) -> Hash {
         Hash::derive("mesh30k genesis v1", &[&encode(self)])
     }
 
     /// Returns the context that binds signatures to this chain.
-    #[must_use]
     pub fn context(&self) -> ChainContext {
         ChainContext { chain: self.chain, genesis: self.hash() }
     }
 
     /// Returns all entries of the state before block 1.
-    ///
-    /// # Errors
-    /// Fails if the genesis is inconsistent.
     pub fn initial_changes(&self) -> Result<ChangeSet, GenesisError> {
         self.check()?;
         let mut changes = ChangeSet::new();

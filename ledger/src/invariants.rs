@@ -35,17 +35,11 @@ const PLACES: [&str; 5] = ["balances", "stakes", "escrows", "deposits", "dividen
 type Amounts = [u128; 5];
 
 /// Checks supply conservation using only the running totals.
-///
-/// # Errors
-/// Returns the violated invariant.
 pub fn check_totals(state: &dyn StateRead) -> Result<(), InvariantViolation> {
     conserved(&query::totals(state)?)
 }
 
 /// Checks the running totals against a full scan of the records. Intended for tests, simulation, snapshots and exports.
-///
-/// # Errors
-/// Returns the violated invariant.
 pub fn check(state: &dyn StateRead) -> Result<(), InvariantViolation> {
     check_totals(state)?;
     let mut sums = Amounts::default();
@@ -106,9 +100,6 @@ fn check_credits(state: &dyn StateRead) -> Result<(), InvariantViolation> {
 /// If [`check`] passed on `before` and this check passes, the new state is valid too. The cost is proportional to the
 /// number of changes. This function rereads the old records. [`crate::execute`] runs the same check on every block
 /// during execution.
-///
-/// # Errors
-/// Returns the violated invariant.
 pub fn check_step(before: &dyn StateRead, changes: &ChangeSet) -> Result<(), InvariantViolation> {
     let old = query::totals(before)?;
     let new = match changes.get(keyspace::GLOBALS) {

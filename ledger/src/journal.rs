@@ -15,9 +15,6 @@ const PAGE: usize = 1_024;
 type Posting = (String, i128);
 
 /// Returns the opening entry of a journal: all holdings in a state, balanced against minted and burned tokens.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn opening(state: &dyn StateRead) -> Result<String, StateError> {
     let mut postings = Vec::new();
     let mut from = Vec::new();
@@ -40,9 +37,6 @@ pub fn opening(state: &dyn StateRead) -> Result<String, StateError> {
 }
 
 /// Returns the journal entry of one block, or `None` if it moved no tokens. `before` is the state before the block.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn block(before: &dyn StateRead, changes: &ChangeSet) -> Result<Option<String>, StateError> {
     let mut postings = Vec::new();
     for (key, value) in changes.iter().filter(|(key, _)| key.starts_with(&[keyspace::ACCOUNTS])) {

@@ -60,7 +60,6 @@ impl KeyPointCache {
     /// are derived from a hash of the whole batch. This needs no external randomness, and an attacker cannot choose a
     /// signature after learning the factors.
     #[allow(clippy::arithmetic_side_effects, reason = "finite-field arithmetic cannot overflow")]
-    #[must_use]
     pub fn verify_batch(&self, items: &[(PublicKey, &[u8], Signature)]) -> bool {
         let Some(mut keys) = self.points(items) else { return false };
         let mut factors = factors(items);

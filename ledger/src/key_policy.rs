@@ -29,13 +29,11 @@ pub struct KeyPolicy {
 
 impl KeyPolicy {
     /// Creates a single-key policy.
-    #[must_use]
     pub fn single(key: PublicKey) -> Self {
         Self { threshold: 1, keys: smallvec![key] }
     }
 
     /// Creates a `threshold`-of-`keys` policy. Sorts and deduplicates the keys.
-    #[must_use]
     pub fn new(threshold: u8, mut keys: Vec<PublicKey>) -> Self {
         keys.sort();
         keys.dedup();
@@ -43,7 +41,6 @@ impl KeyPolicy {
     }
 
     /// Returns whether the policy is satisfiable and in canonical form.
-    #[must_use]
     pub fn is_well_formed(&self) -> bool {
         let ascending = self.keys.iter().zip(self.keys.iter().skip(1)).all(|(a, b)| a < b);
         let threshold = usize::from(self.threshold);
@@ -51,13 +48,11 @@ impl KeyPolicy {
     }
 
     /// Derives an account id from the account's initial key policy.
-    #[must_use]
     pub fn account(&self) -> AccountId {
         AccountId::from_hash(&Hash::derive("mesh30k account v1", &[&encode(self)]))
     }
 
     /// Returns whether the policy includes this key.
-    #[must_use]
     pub fn contains(&self, key: &PublicKey) -> bool {
         self.keys.binary_search(key).is_ok()
     }

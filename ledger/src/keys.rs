@@ -25,25 +25,21 @@ pub struct SecretKey(ed25519_dalek::SigningKey);
 
 impl SecretKey {
     /// Derives a key from a seed. The caller must zeroise its own copy of the seed.
-    #[must_use]
     pub fn from_seed(seed: [u8; 32]) -> Self {
         Self(ed25519_dalek::SigningKey::from_bytes(&seed))
     }
 
     /// Returns the seed, for encrypted storage.
-    #[must_use]
     pub fn to_seed(&self) -> [u8; 32] {
         self.0.to_bytes()
     }
 
     /// Returns the public key.
-    #[must_use]
     pub fn public(&self) -> PublicKey {
         PublicKey(self.0.verifying_key().to_bytes())
     }
 
     /// Signs a message. Always pass a [`crate::signing::signing_hash`], never raw content.
-    #[must_use]
     pub fn sign(&self, message: &[u8]) -> Signature {
         Signature(self.0.sign(message).to_bytes())
     }
@@ -80,7 +76,6 @@ macro_rules! hex_text {
 
 impl PublicKey {
     /// Returns whether this is a valid Ed25519 public key.
-    #[must_use]
     pub fn is_valid(&self) -> bool {
         ed25519_zebra::VerificationKey::try_from(self.0).is_ok()
     }
@@ -90,7 +85,6 @@ hex_text!(PublicKey, 64);
 hex_text!(Signature, 128);
 
 /// Returns whether the signature is valid under the ZIP-215 rules.
-#[must_use]
 pub fn verify(key: &PublicKey, message: &[u8], signature: &Signature) -> bool {
     ed25519_zebra::VerificationKey::try_from(key.0)
         .is_ok_and(|key| key.verify(&ed25519_zebra::Signature::from(signature.0), message).is_ok())
@@ -98,7 +92,6 @@ pub fn verify(key: &PublicKey, message: &[u8], signature: &Signature) -> bool {
 
 /// Returns whether *all* signatures are valid. Agrees with [`verify`] on each one. To verify many batches, reuse a
 /// [`KeyPointCache`] instead.
-#[must_use]
 pub fn verify_batch(items: &[(PublicKey, &[u8], Signature)]) -> bool {
     KeyPointCache::default().verify_batch(items)
 }

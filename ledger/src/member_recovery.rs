@@ -43,9 +43,6 @@ impl MemberRecovery {
     /// Builds and signs the recovery of `survivor`. `state` is the state after the base block, which `base` and
     /// `commitment` certify. `retained` lists the later blocks to keep. The survivor's seat gets `validator_key`, which
     /// is new if the member was restored from a backup.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn sign(
         state: &dyn StateRead,
         (base, commitment): (Certificate, Commitment),
@@ -78,7 +75,6 @@ impl MemberRecovery {
     }
 
     /// Returns whether the survivor was an operator after the base block. The recovery must have been verified.
-    #[must_use]
     pub fn is_by_operator(&self) -> bool {
         self.operators.operators.keys.contains(&self.survivor.account_key)
     }
@@ -101,9 +97,6 @@ impl MemberRecovery {
 
     /// Returns whether a node with this final state may follow the recovery. It may not if the recovery drops one of
     /// its final blocks, or if it knows that the survivor was removed.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn applies_to(&self, state: &dyn StateRead) -> Result<bool, StateError> {
         let tip = query::tip(state)?;
         if tip.height < self.terms.base.height {

@@ -30,7 +30,6 @@ fn node_hash(left: &Hash, right: &Hash) -> Hash {
 }
 
 /// Returns the root of the list. The root also commits to the number of leaves. An empty list gives [`Hash::ZERO`].
-#[must_use]
 pub fn root(leaves: &[Hash]) -> Hash {
     let mut level: Vec<Hash> = leaves.iter().map(leaf_hash).collect();
     while level.len() > 1 {
@@ -48,7 +47,6 @@ pub struct ListTree {
 
 impl ListTree {
     /// Builds the tree over `leaves`.
-    #[must_use]
     pub fn new(leaves: &[Hash]) -> Self {
         let bottom: Vec<Hash> = leaves.iter().map(leaf_hash).collect();
         let levels = std::iter::successors(Some(bottom), |level| (level.len() > 1).then(|| parents(level)));
@@ -56,7 +54,6 @@ impl ListTree {
     }
 
     /// Returns the inclusion proof for the leaf at `index`, or `None` if it is out of range.
-    #[must_use]
     pub fn prove(&self, index: usize) -> Option<ListProof> {
         let size = self.levels.first().map(Vec::len).filter(|size| index < *size)?;
         let mut siblings = Vec::new();
@@ -71,7 +68,6 @@ impl ListTree {
 
 impl ListProof {
     /// Computes the root from a leaf and this proof. Returns `None` if the proof is malformed.
-    #[must_use]
     pub fn root_from(&self, leaf: &Hash) -> Option<Hash> {
         if self.index >= self.size {
             return None;

@@ -39,7 +39,6 @@ fn parent(left: &Hash, right: &Hash) -> Hash {
 
 impl Peaks {
     /// Returns the MMR root, which commits to the block count and all peaks.
-    #[must_use]
     pub fn root(&self) -> Hash {
         Hash::derive("mesh30k range root v1", &[&encode(self)])
     }
@@ -65,9 +64,6 @@ impl Peaks {
 }
 
 /// Appends a block to the MMR, writing the new peaks to `changes`. Returns the new root.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn append(state: &dyn StateRead, changes: &mut ChangeSet, block: &BlockId) -> Result<Hash, StateError> {
     let mut peaks: Peaks = read(state, keyspace::BLOCK_PEAKS)?.unwrap_or_default();
     let mut hash = leaf(block);
@@ -87,9 +83,6 @@ pub fn append(state: &dyn StateRead, changes: &mut ChangeSet, block: &BlockId) -
 }
 
 /// Returns the current MMR root.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn root(state: &dyn StateRead) -> Result<Hash, StateError> {
     let peaks: Peaks = read(state, keyspace::BLOCK_PEAKS)?.unwrap_or_default();
     Ok(peaks.root())
@@ -97,7 +90,6 @@ pub fn root(state: &dyn StateRead) -> Result<Hash, StateError> {
 
 /// Returns the inclusion proof for the block at `height`, or `None` if there is no such block. `blocks` lists the ids of
 /// all blocks from height 1 on.
-#[must_use]
 pub fn prove(blocks: &[BlockId], height: Height) -> Option<BlockProof> {
     let mut index = usize::try_from(height.0.checked_sub(1)?).ok().filter(|index| *index < blocks.len())?;
     let mut level: Vec<Hash> = blocks.iter().map(leaf).collect();
@@ -121,7 +113,6 @@ pub fn prove(blocks: &[BlockId], height: Height) -> Option<BlockProof> {
 
 impl BlockProof {
     /// Returns whether the proof shows that `block` is at `height` under `root`.
-    #[must_use]
     pub fn verify(&self, root: &Hash, height: Height, block: &BlockId) -> bool {
         let Some(mut index) = height.0.checked_sub(1) else { return false };
         let Some((position, level, _)) = self.peaks.mountain(index) else { return false };

@@ -44,14 +44,12 @@ macro_rules! operations {
 
         impl Operation {
             /// Returns the operation's human-readable name.
-            #[must_use]
             pub const fn name(&self) -> &'static str {
                 match self { $(Self::$operation(_) => $name,)* }
             }
 
             /// Returns the operation's weight, a measure of its execution cost. Excludes the fixed weight that every
             /// transaction has. A fee is the weight times the base fee.
-            #[must_use]
             pub fn weight(&self) -> u64 {
                 match self { $(Self::$operation($op) => $weight,)* }
             }
@@ -64,7 +62,6 @@ macro_rules! operations {
 
         impl Effect {
             /// Returns the ids of any objects created by the operation, for use in later transactions.
-            #[must_use]
             pub fn created(&self) -> Vec<String> {
                 match self { $($($(Self::$effect(_effect) => vec![$(_effect.$made.to_string())?],)+)?)* }
             }
@@ -151,7 +148,6 @@ impl Operation {
     /// Returns whether the operation is allowed during a global freeze. Only governance operations, version signals,
     /// evidence of equivocation, reports of lost sectors, address changes, validator changes, freezes, thaws and the
     /// membership operations of a private mesh are allowed.
-    #[must_use]
     pub const fn passes_global_freeze(&self) -> bool {
         matches!(self, Self::Propose(_) | Self::Vote(_) | Self::SignalVersion(_) | Self::Freeze(_) | Self::Thaw(_))
             || matches!(self, Self::ReportCanary(_) | Self::ProveEquivocation(_))
@@ -165,13 +161,11 @@ impl Operation {
     }
 
     /// Returns whether a sponsor may pay this operation's fee. Sponsorship is for new nodes without funds.
-    #[must_use]
     pub const fn is_sponsorable(&self) -> bool {
         matches!(self, Self::RegisterHost(_) | Self::ChangeAddresses(_) | Self::UpdateAgents(_))
     }
 
     /// Returns whether the operation also needs operator signatures.
-    #[must_use]
     pub const fn needs_operators(&self) -> bool {
         matches!(self, Self::Freeze(_) | Self::Thaw(_))
     }

@@ -26,7 +26,6 @@ pub struct Operators {
 
 impl Operators {
     /// Returns whether there are at most 16 distinct keys and the threshold can be met.
-    #[must_use]
     pub fn is_well_formed(&self) -> bool {
         let distinct: BTreeSet<_> = self.keys.iter().collect();
         let threshold = usize::from(self.threshold);
@@ -36,7 +35,6 @@ impl Operators {
     }
 
     /// Returns the only operator key, if there is just one, and its account has the only seat among `validators`.
-    #[must_use]
     pub fn sole_authority(&self, validators: &ValidatorSet) -> Option<PublicKey> {
         match (self.keys.as_slice(), validators.0.as_slice()) {
             ([key], [seat]) if KeyPolicy::single(*key).account() == seat.account => Some(*key),
@@ -45,7 +43,6 @@ impl Operators {
     }
 
     /// Counts the distinct operators with a valid signature over `message`.
-    #[must_use]
     pub fn count_valid(&self, message: &Hash, signatures: &[KeyedSignature]) -> usize {
         let valid: BTreeSet<_> = signatures
             .iter()

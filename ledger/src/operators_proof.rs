@@ -32,16 +32,12 @@ pub struct OperatorsProof {
 
 impl OperatorsProof {
     /// Builds the proof from the state after a block and from that block's commitment.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn build(state: &dyn StateRead, commitment: Commitment) -> Result<Self, StateError> {
         Ok(Self { operators: query::operators(state)?, commitment, proof: smt::prove(state, keyspace::OPERATORS)? })
     }
 
     /// Returns the operators after the certified block, or `None` if the proof does not hold for that block. The caller
     /// must verify the certificate.
-    #[must_use]
     pub fn verify(&self, certificate: &Certificate) -> Option<&Operators> {
         let Self { operators, commitment, proof } = self;
         let is_proven = commitment.hash() == certificate.commitment

@@ -43,13 +43,11 @@ impl fmt::Display for Outcome {
 
 impl Outcome {
     /// Returns whether the operation succeeded.
-    #[must_use]
     pub const fn is_executed(&self) -> bool {
         matches!(self, Self::Executed { .. })
     }
 
     /// Returns the fee paid.
-    #[must_use]
     pub const fn fee(&self) -> Uftns {
         match self {
             Self::Executed { fee, .. } | Self::Rejected { fee, .. } => *fee,
@@ -57,7 +55,6 @@ impl Outcome {
     }
 
     /// Returns the rejection, if there was one.
-    #[must_use]
     pub const fn rejection(&self) -> Option<&Rejection> {
         match self {
             Self::Executed { .. } => None,
@@ -66,7 +63,6 @@ impl Outcome {
     }
 
     /// Returns this outcome's leaf hash in the outcomes tree.
-    #[must_use]
     pub fn leaf(&self, tx: &TxId) -> Hash {
         Hash::derive("mesh30k outcome leaf v1", &[&tx.0, &encode(self)])
     }
@@ -83,7 +79,6 @@ pub(crate) fn outcome_leaves(outcomes: &[Outcome], transactions: &[TxId], due: &
 }
 
 /// Computes a commitment's outcomes root from the transaction outcomes and the automatic events.
-#[must_use]
 pub(crate) fn outcomes_root(outcomes: &[Outcome], transactions: &[TxId], due: &[DueEvent]) -> Hash {
     merkle::root(&outcome_leaves(outcomes, transactions, due))
 }

@@ -22,25 +22,21 @@ macro_rules! parameters {
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
             /// Returns the parameter's name, which ends with its unit.
-            #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
             }
 
             /// Returns what the parameter controls, with its unit.
-            #[must_use]
             pub const fn description(self) -> &'static str {
                 match self { $(Self::$variant => concat!($($doc),+).trim_ascii_start(),)* }
             }
 
             /// Returns the value that a new genesis gets unless its founders choose another. Execution never reads it.
-            #[must_use]
             pub const fn default_value(self) -> u64 {
                 match self { $(Self::$variant => $default,)* }
             }
 
             /// Returns the minimum and maximum allowed values, inclusive.
-            #[must_use]
             pub const fn bounds(self) -> (u64, u64) {
                 match self { $(Self::$variant => ($min, $max),)* }
             }
@@ -180,7 +176,6 @@ impl Parameter {
     pub const LAST_REQUIRED: Self = Self::SectorLostAfterMs;
 
     /// Returns whether `value` is within the parameter's bounds.
-    #[must_use]
     pub const fn allows(self, value: u64) -> bool {
         let (min, max) = self.bounds();
         value >= min && value <= max
@@ -257,7 +252,6 @@ impl Parameters {
     }
 
     /// Returns the default values with these changes. A later change of a parameter replaces an earlier one.
-    #[must_use]
     pub fn defaults_with(changes: impl IntoIterator<Item = (Parameter, u64)>) -> Self {
         let mut parameters = Self::default();
         parameters.extend(changes);
@@ -265,7 +259,6 @@ impl Parameters {
     }
 
     /// Returns the current value of a parameter, or 0 if the chain is older than the parameter.
-    #[must_use]
     pub fn get(&self, parameter: Parameter) -> u64 {
         self.0.get(parameter as usize).copied().unwrap_or(0)
     }
@@ -282,7 +275,6 @@ impl Parameters {
     }
 
     /// Returns the amount of one faucet claim, or `None` if the faucet is off or its daily cap is below that amount.
-    #[must_use]
     pub fn faucet_amount(&self) -> Option<Uftns> {
         let amount = self.get(Parameter::FaucetAmount);
         (1..=self.get(Parameter::FaucetPerPeriod)).contains(&amount).then_some(Uftns(amount))

@@ -115,15 +115,12 @@ fn keyed<const LENGTH: usize, T: BorshDeserialize + BorshSerialize>(
 }
 
 /// Returns the last block applied to this state.
-///
-/// # Errors
-/// Fails if the state cannot be read, as does every function in this module.
 pub fn tip(state: State<'_>) -> Answer<Tip> {
     read_or_corrupt(state, keyspace::TIP)
 }
 
 /// Returns whether the genesis state ([`crate::genesis::Genesis::initial_changes`]) has been written.
-#[allow(missing_docs, clippy::missing_errors_doc)]
+#[allow(missing_docs)]
 pub fn is_initialized(state: State<'_>) -> Answer<bool> {
     Ok(state.get(keyspace::TIP)?.is_some())
 }
@@ -131,8 +128,6 @@ pub fn is_initialized(state: State<'_>) -> Answer<bool> {
 macro_rules! singles {
     ($($(#[$doc:meta])* $name:ident: $kind:ty = $key:expr;)*) => {$(
         $(#[$doc])*
-        ///
-        /// # Errors
         /// Fails if the state cannot be read.
         pub fn $name(state: State<'_>) -> Answer<$kind> {
             read_or_corrupt(state, $key)
@@ -159,9 +154,6 @@ singles! {
 
 /// Returns the validator set for the next header's `next_validators_hash`. This set certifies the block at the tip's
 /// height + 2.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn next_validator_set(state: State<'_>) -> Answer<ValidatorSet> {
     match read(state, keyspace::NEXT_VALIDATORS)? {
         Some(next) => Ok(next),
@@ -170,9 +162,6 @@ pub fn next_validator_set(state: State<'_>) -> Answer<ValidatorSet> {
 }
 
 /// Returns an epoch's validator set, or `None` if the epoch is in the future or has been pruned.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn validators_of(state: State<'_>, asked: Epoch) -> Answer<Option<ValidatorSet>> {
     if asked == epoch(state)? {
         return validator_set(state).map(Some);
@@ -183,8 +172,6 @@ pub fn validators_of(state: State<'_>, asked: Epoch) -> Answer<Option<ValidatorS
 macro_rules! lookups {
     ($($(#[$doc:meta])* $name:ident($($arg:ident: $arg_kind:ty),*) -> $kind:ty = $key:expr;)*) => {$(
         $(#[$doc])*
-        ///
-        /// # Errors
         /// Fails if the state cannot be read.
         pub fn $name(state: State<'_>, $($arg: $arg_kind),*) -> Answer<Option<$kind>> {
             read(state, &$key)
@@ -252,73 +239,46 @@ lookups! {
 }
 
 /// Returns the current value of a parameter.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn parameter(state: State<'_>, parameter: Parameter) -> Answer<u64> {
     Ok(parameters(state)?.get(parameter))
 }
 
 /// Returns the carbon credit totals.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn credit_totals(state: State<'_>) -> Answer<CreditTotals> {
     Ok(read(state, CreditTotals::KEY)?.unwrap_or_default())
 }
 
 /// Returns the next block's price per unit of weight.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn base_fee(state: State<'_>) -> Answer<BaseFee> {
     Ok(read(state, keyspace::BASE_FEE)?.unwrap_or(BaseFee(0)).within(&parameters(state)?))
 }
 
 /// Returns the token totals by category.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn totals(state: State<'_>) -> Answer<Totals> {
     Ok(globals(state)?.totals)
 }
 
 /// Returns the nonce of an account's next transaction, or 0 if the account does not exist.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn next_nonce(state: State<'_>, id: &AccountId) -> Answer<u64> {
     Ok(account(state, id)?.map_or(0, |account| account.nonce))
 }
 
 /// Returns up to `limit` stake records ordered by account id, starting at `from`.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn bonds(state: State<'_>, from: &AccountId, limit: usize) -> Answer<Vec<(AccountId, BondRecord)>> {
     owned(state, BondRecord::PREFIX, &BondRecord::key(from), limit)
 }
 
 /// Returns all nodes, ordered by id.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn nodes(state: State<'_>) -> Answer<Vec<NodeRecord>> {
     list(state, NodeRecord::PREFIX, &[], LIST_MAX)
 }
 
 /// Returns up to `limit` agents ordered by id, starting at `from`.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn agents(state: State<'_>, from: AgentId, limit: usize) -> Answer<Vec<AgentRecord>> {
     list(state, AgentRecord::PREFIX, &AgentRecord::key(from), limit)
 }
 
 /// Returns a node's agents, ordered by id.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn agents_of_node(state: State<'_>, id: NodeId) -> Answer<Vec<AgentRecord>> {
     let ranges = node(state, id)?.map(|node| node.agents).unwrap_or_default();
     let mut found = Vec::new();
@@ -330,18 +290,12 @@ pub fn agents_of_node(state: State<'_>, id: NodeId) -> Answer<Vec<AgentRecord>> 
 }
 
 /// Returns a cluster's agents, in order of placement.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn agents_of_cluster(state: State<'_>, id: ClusterId) -> Answer<Vec<AgentRecord>> {
     let members = cluster(state, id)?.map(|cluster| cluster.agents).unwrap_or_default();
     members.into_iter().map(|agent| read_or_corrupt(state, &AgentRecord::key(agent))).collect()
 }
 
 /// Returns a sector's agents, grouped by cluster.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn agents_of_sector(state: State<'_>, id: SectorId) -> Answer<Vec<AgentRecord>> {
     let mut found = Vec::new();
     for cluster in clusters(state, id)? {
@@ -351,33 +305,21 @@ pub fn agents_of_sector(state: State<'_>, id: SectorId) -> Answer<Vec<AgentRecor
 }
 
 /// Returns all sectors, ordered by id.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn sectors(state: State<'_>) -> Answer<Vec<SectorRecord>> {
     list(state, SectorRecord::PREFIX, &[], LIST_MAX)
 }
 
 /// Returns a sector's clusters, ordered by index.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn clusters(state: State<'_>, sector: SectorId) -> Answer<Vec<ClusterRecord>> {
     list(state, &ClusterRecord::keys_of(sector), &[], LIST_MAX)
 }
 
 /// Returns a sector's voters, or an empty list if the sector does not exist.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn sector_voters(state: State<'_>, id: SectorId) -> Answer<Vec<NodeId>> {
     Ok(sector(state, id)?.map(|sector| sector.voters).unwrap_or_default())
 }
 
 /// Returns the time of the next scheduled action. The proposer creates a block then, even without transactions.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn next_due(state: State<'_>) -> Answer<Option<TimeMs>> {
     let leaps: LeapTotal = read(state, keyspace::LEAP_TOTAL)?.unwrap_or_default();
     let mut firsts = Vec::new();
@@ -391,7 +333,6 @@ pub fn next_due(state: State<'_>) -> Answer<Option<TimeMs>> {
 }
 
 /// Returns an account's storage key, for use in state proofs.
-#[must_use]
 pub fn account_key(id: &AccountId) -> Vec<u8> {
     keyspace::account(id).to_vec()
 }

@@ -46,7 +46,6 @@ pub enum ReceiptError {
 impl Receipt {
     /// Builds the receipt for the transaction at `index`, or returns `None` if it is out of range. `finality` must be
     /// the proof for `block`.
-    #[must_use]
     pub fn build(block: &Block, execution: &Execution, finality: FinalityProof, index: usize) -> Option<Self> {
         let leaves = |list: &[SignedTransaction]| list.iter().map(SignedTransaction::leaf).collect::<Vec<_>>();
         let outcomes = outcome_leaves(&execution.outcomes, &execution.transactions, &execution.due);
@@ -60,15 +59,11 @@ impl Receipt {
     }
 
     /// Returns the transaction id.
-    #[must_use]
     pub fn id(&self) -> TxId {
         self.transaction.id()
     }
 
     /// Verifies the receipt against the genesis.
-    ///
-    /// # Errors
-    /// Returns the first check that fails.
     pub fn verify(&self, genesis: &Genesis) -> Result<(), ReceiptError> {
         self.finality.verify(genesis)?;
         let FinalityProof { header, commitment, .. } = &self.finality;

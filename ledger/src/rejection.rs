@@ -448,7 +448,6 @@ pub struct ErrorCode {
 }
 
 /// Lists every rejection's error code with its description, grouped by severity.
-#[must_use]
 pub const fn codes() -> &'static [ErrorCode] {
     CODES
 }
@@ -458,7 +457,6 @@ impl std::error::Error for Rejection {}
 impl Rejection {
     /// Returns whether the same transaction may be accepted later. This is the case if its nonce is too high, its
     /// sender or sponsor does not exist yet, or a freeze blocks it.
-    #[must_use]
     pub const fn is_premature(&self) -> bool {
         matches!(
             self,

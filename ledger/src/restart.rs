@@ -17,9 +17,6 @@ use crate::validator_set_change::ValidatorSetChange;
 use crate::working::{ExecError, WorkingState};
 
 /// Returns the state changes for a verified restart or recovery. `state` is the state after the last block before it.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn changes_of(state: &dyn StateRead, change: &ValidatorSetChange) -> Result<ChangeSet, StateError> {
     let (epoch, round) = change.leads_to();
     let ValidatorSetChange::Recovery(recovery) = change else {
@@ -56,9 +53,6 @@ fn hand_over(working: &mut WorkingState<'_>, recovery: &MemberRecovery) -> Resul
 
 /// Returns the state changes for a restart with the given validators, epoch and round. The tip stays at the same block,
 /// but its state root is updated. The next block uses that root as its parent state root.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn restart(
     state: &dyn StateRead,
     epoch: Epoch,

@@ -25,16 +25,12 @@ pub struct Restored {
 
 /// Returns whether an entry belongs in a snapshot. A snapshot contains the records under the state root and the peaks
 /// of the block MMR. Everything else is rebuilt.
-#[must_use]
 pub fn belongs_in_snapshot(key: &[u8]) -> bool {
     key.first().is_some_and(|domain| keyspace::COMMITTED.contains(domain)) || key == keyspace::BLOCK_PEAKS
 }
 
 /// Rebuilds the state from a peer's snapshot entries. `header` is the snapshot's last block. The state tree and the tip
 /// are recomputed.
-///
-/// # Errors
-/// Fails if the entries are inconsistent.
 pub fn restore(entries: impl IntoIterator<Item = Entry>, header: &Header) -> Result<Restored, StateError> {
     let mut changes = ChangeSet::new();
     let mut peaks = Peaks::default();

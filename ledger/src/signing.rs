@@ -62,7 +62,6 @@ pub enum Domain {
 
 impl Domain {
     /// Returns the BLAKE3 key derivation context. Never edit these strings; a change of meaning needs a new version.
-    #[must_use]
     pub const fn context(self) -> &'static str {
         match self {
             Self::Transaction => "mesh30k transaction v2",
@@ -94,7 +93,6 @@ impl Domain {
 }
 
 /// Returns the hash to sign for the given canonical encoding.
-#[must_use]
 pub fn signing_hash(domain: Domain, context: &ChainContext, canonical: &[u8]) -> Hash {
     Hash::derive(domain.context(), &[&encode(context), canonical])
 }

@@ -128,7 +128,6 @@ const fn excess_max(allowance_bytes: u64) -> u64 {
 /// pay. Returns `None` if state is free.
 ///
 /// Growth is either within an allowance, or part of an excess, or has paid [`SURCHARGE_MAX_UFTNS`] for each byte.
-#[must_use]
 pub fn yearly_growth_bytes_max(parameters: &Parameters) -> Option<u64> {
     let allowance_bytes = parameters.get(Parameter::StateGrowthPerDay);
     if allowance_bytes == 0 {

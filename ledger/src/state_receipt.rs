@@ -94,9 +94,6 @@ impl StateReceipt {
     }
 
     /// Verifies the receipt against the genesis. Returns the proven value, or `None` if the key is proven absent.
-    ///
-    /// # Errors
-    /// Returns the first check that fails.
     pub fn verify(&self, genesis: &Genesis) -> Result<Option<&[u8]>, StateReceiptError> {
         self.finality.verify(genesis)?;
         let root = &self.finality.commitment.state_root;
@@ -106,7 +103,6 @@ impl StateReceipt {
     }
 
     /// Returns the account id if the key is an account key.
-    #[must_use]
     pub fn account_id(&self) -> Option<AccountId> {
         let (domain, id) = self.key.split_first()?;
         if *domain != keyspace::ACCOUNTS {
@@ -117,18 +113,12 @@ impl StateReceipt {
 
     /// Like [`Self::verify`], but decodes the value as an account. Returns `None` if the account is proven not to
     /// exist.
-    ///
-    /// # Errors
-    /// Returns the first check that fails.
     pub fn verify_account(&self, genesis: &Genesis) -> Result<Option<Account>, StateReceiptError> {
         let Some(bytes) = self.verify(genesis)? else { return Ok(None) };
         decode_record(&self.key, bytes).map(Some).map_err(StateReceiptError::NoAccount)
     }
 
     /// Like [`Self::verify`], for a receipt of [`OPERATORS_KEY`]. Returns the operators after the receipt's block.
-    ///
-    /// # Errors
-    /// Returns the first check that fails.
     pub fn verify_operators(&self, genesis: &Genesis) -> Result<Operators, StateReceiptError> {
         let value = self.verify(genesis)?;
         if self.key != OPERATORS_KEY {

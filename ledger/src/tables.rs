@@ -54,7 +54,6 @@ impl Country {
     /// Returns whether the country belongs in the access list. All least developed countries qualify. Any other country
     /// qualifies if it is not high-income and meets at least [`MIN_ACCESS_CRITERIA`] of these criteria: Group of 77 member,
     /// classed as developing by the UN, low or middle income.
-    #[must_use]
     pub fn has_access(&self) -> bool {
         let middle_or_low = ["LIC", "LMC", "UMC"].contains(&self.income.as_str());
         let signs = [self.g77, self.developing, middle_or_low].into_iter().filter(|sign| *sign).count();
@@ -64,7 +63,6 @@ impl Country {
     /// Returns whether the country belongs in the vulnerable list. It qualifies if its vulnerability is at least
     /// [`VULNERABLE_FROM_PPM`]. Independent small island states also qualify unless they are high-income, because the
     /// index omits the smallest states.
-    #[must_use]
     pub fn is_vulnerable(&self) -> bool {
         self.vulnerability_ppm.is_some_and(|ppm| ppm >= VULNERABLE_FROM_PPM)
             || (self.small_island && self.independent && self.income != "HIC")
@@ -72,9 +70,6 @@ impl Country {
 }
 
 /// Builds the regional tables for a genesis. The default intensity is the unweighted mean of all known countries.
-///
-/// # Errors
-/// Fails if a bundled file is malformed.
 pub fn regions() -> Result<Regions, TableError> {
     let mut intensities = BTreeMap::new();
     let form = "COUNTRY,MG_PER_KWH,YEAR";
@@ -97,9 +92,6 @@ pub fn regions() -> Result<Regions, TableError> {
 }
 
 /// Returns all ISO 3166-1 countries.
-///
-/// # Errors
-/// Fails if the bundled file is malformed.
 pub fn countries() -> Result<Vec<Country>, TableError> {
     let form = "COUNTRY,INDEPENDENT,LDC,SIDS,DEVELOPING,INCOME,G77,VULNERABILITY_PPM";
     let mut countries = Vec::new();

@@ -74,7 +74,6 @@ pub struct SignedTransaction {
 
 impl Transaction {
     /// Creates an unsponsored transaction for this chain.
-    #[must_use]
     pub const fn new(
         context: &ChainContext,
         account: AccountId,
@@ -96,7 +95,6 @@ impl Transaction {
     }
 
     /// Returns the context of the target chain.
-    #[must_use]
     pub const fn context(&self) -> ChainContext {
         ChainContext { chain: self.chain, genesis: self.genesis }
     }
@@ -107,20 +105,17 @@ impl Transaction {
     }
 
     /// Returns the transaction id, which does not depend on the signatures.
-    #[must_use]
     pub fn id(&self) -> TxId {
         ID.hasher().hash(&[&encode(self)])
     }
 
     /// Returns the hash to be signed by the account, any operators and the sponsor. It combines the transaction id with
     /// the signature domain and the chain context.
-    #[must_use]
     pub fn signing_hash(&self) -> Hash {
         MESSAGE.hasher().hash(&[&encode(&self.context()), self.id().as_bytes()])
     }
 
     /// Signs the transaction with these keys.
-    #[must_use]
     pub fn sign(self, keys: &[&SecretKey]) -> SignedTransaction {
         let mut signed =
             SignedTransaction { tx: self, signatures: Vec::new(), sponsor_signatures: Vec::new(), policy: None };
@@ -131,13 +126,11 @@ impl Transaction {
     }
 
     /// Returns the transaction's weight. The fee is the weight times the base fee.
-    #[must_use]
     pub fn weight(&self) -> u64 {
         BASE_WEIGHT.saturating_add(self.op.weight())
     }
 
     /// Returns the fee at this base fee.
-    #[must_use]
     pub fn fee(&self, base_fee: Uftns) -> Uftns {
         Uftns(self.weight().saturating_mul(base_fee.0))
     }
@@ -172,13 +165,11 @@ impl SignedTransaction {
     }
 
     /// Returns the transaction id.
-    #[must_use]
     pub fn id(&self) -> TxId {
         self.tx.id()
     }
 
     /// Returns the canonical encoding.
-    #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         encode(self)
     }
@@ -192,13 +183,11 @@ impl SignedTransaction {
     }
 
     /// Returns the leaf hash in the block's transaction tree. Unlike the id, it covers the signatures.
-    #[must_use]
     pub fn leaf(&self) -> Hash {
         self.digests().leaf
     }
 
     /// Computes all hashes, encoding the transaction only once.
-    #[must_use]
     pub fn digests(&self) -> Digests {
         Digester::new().digests(self)
     }

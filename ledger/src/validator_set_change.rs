@@ -120,7 +120,6 @@ pub enum ValidatorSetChangeError {
 
 impl BlockResult {
     /// Returns the block result certified by a certificate.
-    #[must_use]
     pub const fn of(certificate: &Certificate) -> Self {
         Self { height: certificate.height, block: certificate.block, commitment: certificate.commitment }
     }
@@ -128,19 +127,16 @@ impl BlockResult {
 
 impl RestartTerms {
     /// Returns the hash that the operators sign.
-    #[must_use]
     pub fn signing_hash(&self) -> Hash {
         signing_hash(Domain::Restart, &self.context, &encode(self))
     }
 
     /// Returns the last block before the new validators take over.
-    #[must_use]
     pub fn last(&self) -> BlockResult {
         self.retained.last().copied().unwrap_or(BlockResult::of(&self.base))
     }
 
     /// Returns whether this exact result is the base block or one of the retained blocks.
-    #[must_use]
     pub fn lists_result(&self, result: &BlockResult) -> bool {
         BlockResult::of(&self.base) == *result || self.retained.contains(result)
     }
@@ -149,9 +145,6 @@ impl RestartTerms {
 impl SignedRestartTerms {
     /// Returns whether a node with this final state may follow the restart. From the base block on, it may only if
     /// enough of its current operators signed. Otherwise replaced operators could restart from a block of their time.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn applies_to(&self, state: &dyn StateRead) -> Result<bool, StateError> {
         if query::tip(state)?.height < self.terms.base.height {
             return Ok(true);
@@ -163,7 +156,6 @@ impl SignedRestartTerms {
 
 impl ValidatorSetChange {
     /// Returns the terms of a restart or a recovery, or `None` for a change that a block made.
-    #[must_use]
     pub const fn restart_terms(&self) -> Option<&RestartTerms> {
         match self {
             Self::Restart(signed) => Some(&signed.terms),
@@ -173,7 +165,6 @@ impl ValidatorSetChange {
     }
 
     /// Returns the epoch and round after the change.
-    #[must_use]
     pub const fn leads_to(&self) -> (Epoch, Round) {
         match self {
             Self::Restart(signed) => (signed.terms.epoch, signed.terms.round),
@@ -183,7 +174,6 @@ impl ValidatorSetChange {
     }
 
     /// Returns the new validator set.
-    #[must_use]
     pub const fn validators(&self) -> &ValidatorSet {
         match self {
             Self::Restart(signed) => &signed.terms.validators,
@@ -193,7 +183,6 @@ impl ValidatorSetChange {
     }
 
     /// Returns the certificate that the change builds on: that of the base block, or of the last block of the epoch.
-    #[must_use]
     pub const fn certificate(&self) -> &Certificate {
         match self {
             Self::Restart(signed) => &signed.terms.base,
@@ -203,7 +192,6 @@ impl ValidatorSetChange {
     }
 
     /// Returns the last block before the change.
-    #[must_use]
     pub fn last(&self) -> BlockResult {
         match self {
             Self::Restart(signed) => signed.terms.last(),
@@ -214,7 +202,6 @@ impl ValidatorSetChange {
 }
 
 /// Returns the validator-set changes that lead up to this epoch and round.
-#[must_use]
 pub fn up_to(all: &[ValidatorSetChange], epoch: Epoch, round: Round) -> &[ValidatorSetChange] {
     let reached = all.iter().take_while(|handover| handover.leads_to() <= (epoch, round)).count();
     all.get(..reached).unwrap_or(all)
@@ -222,7 +209,6 @@ pub fn up_to(all: &[ValidatorSetChange], epoch: Epoch, round: Round) -> &[Valida
 
 /// Returns the validator-set changes needed to verify a certificate: those up to its epoch and round. If the
 /// certificate lacks a quorum, also includes the restart that retained its block. `first` is the genesis validator set.
-#[must_use]
 pub fn needed_for_certificate<'a>(
     first: &ValidatorSet,
     all: &'a [ValidatorSetChange],
@@ -235,7 +221,6 @@ pub fn needed_for_certificate<'a>(
 }
 
 /// Returns the ids of the nodes that signed a certificate.
-#[must_use]
 pub fn signers(certificate: &Certificate) -> Vec<NodeId> {
     certificate.signatures.iter().map(|signature| signature.node).collect()
 }

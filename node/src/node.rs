@@ -142,9 +142,6 @@ pub struct Node {
 
 impl Node {
     /// Starts a node. Completes once the node is registered on the ledger and all its services are running.
-    ///
-    /// # Errors
-    /// Returns [`NodeError`] if the configuration is invalid or a service cannot start.
     pub fn start(config: &Config, emulation: Emulation, progress: Progress) -> BoxFuture<'_, Result<Self, NodeError>> {
         open_files::raise_limit();
         // Box the future, so that the startup code is compiled once in this crate instead of in every binary that
@@ -239,13 +236,11 @@ impl Node {
         Ok(Self { base, groups, mesh, member: started, stop, removed, store, data })
     }
 
-    #[must_use]
     pub const fn ledger(&self) -> &LedgerHandle {
         &self.base.ledger
     }
 
     /// Returns the handle to the jobs on this machine.
-    #[must_use]
     pub fn machine(&self) -> Machine {
         self.member.tasks.machine()
     }

@@ -6,7 +6,6 @@ use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 
 /// Returns the first IP address in a multiaddress. IPv4-mapped IPv6 addresses are converted to IPv4.
-#[must_use]
 pub fn ip_of(address: &Multiaddr) -> Option<IpAddr> {
     address.iter().find_map(|part| match part {
         Protocol::Ip4(ip) => Some(IpAddr::V4(ip)),
@@ -16,19 +15,16 @@ pub fn ip_of(address: &Multiaddr) -> Option<IpAddr> {
 }
 
 /// Returns the first TCP port in a multiaddress.
-#[must_use]
 pub fn port_of(address: &Multiaddr) -> Option<u16> {
     address.iter().find_map(|part| if let Protocol::Tcp(port) = part { Some(port) } else { None })
 }
 
 /// Builds the multiaddress of a TCP endpoint.
-#[must_use]
 pub fn tcp_address(ip: IpAddr, port: u16) -> Multiaddr {
     Multiaddr::from(ip).with(Protocol::Tcp(port))
 }
 
 /// Returns `/p2p-circuit`, the address of a peer that is reachable through any relay on which it has a reservation.
-#[must_use]
 pub fn through_any_relay() -> Multiaddr {
     Protocol::P2pCircuit.into()
 }

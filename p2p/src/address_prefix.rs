@@ -20,7 +20,6 @@ pub enum AddressPrefix {
 
 impl AddressPrefix {
     /// Returns the prefix of the first IP address in a multiaddress.
-    #[must_use]
     pub fn of(address: &Multiaddr) -> Self {
         match ip_of(address) {
             Some(IpAddr::V4(ip)) => {

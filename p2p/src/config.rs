@@ -108,7 +108,6 @@ impl Default for Timing {
 
 impl Timing {
     /// Returns the timing for a private mesh, whose few members notice a failure and reconnect within seconds.
-    #[must_use]
     pub fn private() -> Self {
         Self {
             ping_interval: Duration::from_secs(2),
@@ -161,7 +160,6 @@ pub struct Config {
 
 impl Config {
     /// Creates a default configuration for `chain`, with no listen or bootstrap addresses.
-    #[must_use]
     pub fn new(chain: impl Into<String>, keypair: Keypair, seed: u64) -> Self {
         Self {
             chain: chain.into(),

@@ -53,13 +53,11 @@ impl std::fmt::Debug for Control {
 
 impl Control {
     /// Returns this node's peer id.
-    #[must_use]
     pub fn local_peer_id(&self) -> PeerId {
         self.0.hub.local
     }
 
     /// Returns the version that this node announces.
-    #[must_use]
     pub fn version(&self) -> Version {
         self.0.hub.version
     }
@@ -123,7 +121,6 @@ impl Control {
     }
 
     /// Returns whether this node currently has a relay reservation.
-    #[must_use]
     pub fn is_listening_at_relay(&self) -> bool {
         self.0.hub.directory.listening().iter().any(is_relayed)
     }
@@ -150,19 +147,16 @@ impl Control {
     }
 
     /// Subscribes to changes of [`Self::peers`]: a peer has connected or disconnected, or the node has shut down.
-    #[must_use]
     pub fn peer_changes(&self) -> watch::Receiver<()> {
         self.0.hub.directory.changes.subscribe()
     }
 
     /// Returns whether the node has shut down.
-    #[must_use]
     pub fn is_closed(&self) -> bool {
         self.0.hub.directory.is_closed()
     }
 
     /// Returns [`crate::Config::is_membership_closed`].
-    #[must_use]
     pub fn is_membership_closed(&self) -> bool {
         self.0.hub.is_membership_closed
     }
@@ -227,13 +221,11 @@ impl Control {
     }
 
     /// Returns a peer's address prefix, or [`AddressPrefix::Other`] if it is relayed or not connected.
-    #[must_use]
     pub fn prefix_of(&self, peer: &PeerId) -> AddressPrefix {
         self.0.hub.directory.prefix(peer)
     }
 
     /// Returns whether the classifier names a peer as a validator.
-    #[must_use]
     pub fn is_validator(&self, peer: &PeerId) -> bool {
         self.0.hub.classifier.of(peer) == PeerClass::Validator
     }
@@ -254,7 +246,6 @@ impl Control {
     }
 
     /// Returns the connected peers that are on the same chain, without guests and incompatible peers.
-    #[must_use]
     pub fn peers(&self) -> Vec<PeerInfo> {
         let hub = &self.0.hub;
         let infos = hub.directory.infos().into_iter();
@@ -262,7 +253,6 @@ impl Control {
     }
 
     /// Returns the peers that have a connection, but whose version is too far from this node's.
-    #[must_use]
     pub fn incompatible(&self) -> Vec<(PeerId, Incompatible)> {
         let hub = &self.0.hub;
         let infos = hub.directory.infos().into_iter();
@@ -270,43 +260,36 @@ impl Control {
     }
 
     /// Returns the connected guests of a private mesh. Some may be members that this node does not know of yet.
-    #[must_use]
     pub fn guests(&self) -> Vec<PeerInfo> {
         self.0.hub.directory.infos().into_iter().filter(|info| self.0.hub.is_guest(&info.peer)).collect()
     }
 
     /// Returns information about a peer, if it is connected and on the same chain.
-    #[must_use]
     pub fn peer(&self, peer: &PeerId) -> Option<PeerInfo> {
         self.0.hub.directory.info(peer)
     }
 
     /// Returns whether a peer is connected, on the same chain and compatible.
-    #[must_use]
     pub fn is_connected(&self, peer: &PeerId) -> bool {
         self.0.hub.directory.is_usable(peer, self.0.hub.version)
     }
 
     /// Returns this node's listen addresses, excluding relay addresses.
-    #[must_use]
     pub fn listen_addresses(&self) -> Vec<Multiaddr> {
         self.0.hub.directory.listening().into_iter().filter(|address| !is_relayed(address)).collect()
     }
 
     /// Returns a snapshot of all counters.
-    #[must_use]
     pub fn counters(&self) -> Counters {
         self.0.hub.counters.snapshot()
     }
 
     /// Returns the Prometheus registry with libp2p's metrics and this crate's counters, for use with any encoder.
-    #[must_use]
     pub fn registry(&self) -> &Registry {
         &self.0.registry
     }
 
     /// Returns the metrics in the Prometheus text format, without the closing `# EOF`.
-    #[must_use]
     pub fn metrics_text(&self) -> String {
         let mut text = String::new();
         // Writing to a `String` cannot fail, so an error indicates a bug in a collector. The output is then incomplete.

@@ -44,7 +44,6 @@ macro_rules! counters {
 
         impl $snapshot {
             /// Returns the name and value of each counter, in declaration order.
-            #[must_use]
             pub fn named(&self) -> Vec<(&'static str, u64)> { vec![$((stringify!($field), self.$field),)*] }
         }
     };

@@ -41,7 +41,6 @@ pub struct PeerInfo {
 
 impl PeerInfo {
     /// Returns whether the active connection goes through a relay.
-    #[must_use]
     pub fn is_relayed(&self) -> bool {
         is_relayed(&self.address)
     }

@@ -6,25 +6,18 @@ use libp2p::identity::{Keypair, PublicKey, ed25519};
 use crate::error::IdentityError;
 
 /// Derives a key pair from a 32-byte ed25519 seed.
-///
-/// # Errors
-/// Returns [`IdentityError::Seed`] if the bytes are not an ed25519 secret key.
 pub fn keypair_from_seed(mut seed: [u8; 32]) -> Result<Keypair, IdentityError> {
     // `ed25519_from_bytes` zeroizes the seed.
     Keypair::ed25519_from_bytes(&mut seed).map_err(IdentityError::Seed)
 }
 
 /// Returns the peer id for a 32-byte ed25519 public key, such as a node's transport key on the ledger.
-///
-/// # Errors
-/// Returns [`IdentityError::PublicKey`] if the bytes are not a valid curve point.
 pub fn peer_id_of(public_key: &[u8; 32]) -> Result<PeerId, IdentityError> {
     let key = ed25519::PublicKey::try_from_bytes(public_key).map_err(IdentityError::PublicKey)?;
     Ok(PublicKey::from(key).to_peer_id())
 }
 
 /// Returns the ed25519 public key that a peer id contains, or `None` for another kind of peer id.
-#[must_use]
 pub fn public_key_of(peer: &PeerId) -> Option<[u8; 32]> {
     Some(PublicKey::try_decode_protobuf(peer.as_ref().digest()).ok()?.try_into_ed25519().ok()?.to_bytes())
 }

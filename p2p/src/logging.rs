@@ -9,7 +9,6 @@ use tracing::Span;
 const LOGGED_CHARS_MAX: usize = 400;
 
 /// Returns the span for decisions about a peer.
-#[must_use]
 pub fn peer_span(peer: &PeerId) -> Span {
     tracing::debug_span!("peer", %peer)
 }

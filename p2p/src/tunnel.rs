@@ -45,9 +45,6 @@ impl TunnelListener {
 
 impl PendingTunnel {
     /// Announces this node's version, and returns the tunnel. The caller must limit the wait.
-    ///
-    /// # Errors
-    /// Fails if the stream was lost.
     pub async fn confirm(mut self) -> io::Result<Tunnel> {
         let announcement = self.version.announcement();
         let length_bytes = u8::try_from(announcement.len()).map_err(io::Error::other)?;

@@ -77,7 +77,6 @@ const fn number(text: &str) -> u16 {
 
 impl Incompatible {
     /// Returns whether the peer needs the update, rather than this node.
-    #[must_use]
     pub fn is_peer_outdated(&self) -> bool {
         self.peer.release < self.own.oldest_peer
     }

@@ -21,9 +21,6 @@ pub const HOST_BOND: Uftns = Uftns::ftns(100);
 const FINAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Bonds [`HOST_BOND`] for every node that has no host bond yet. The nodes must be running.
-///
-/// # Errors
-/// Fails if a node does not respond or a bond is rejected.
 pub fn bond_hosts(layout: &Layout) -> Result<()> {
     // A node signs its own transactions with the same account, so the first attempt can lose its nonce to one of them.
     let bond_node = |node: &NodeLayout| {

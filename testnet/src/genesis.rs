@@ -62,9 +62,6 @@ pub struct Person {
 }
 
 /// Builds a genesis in which `operator` is the only operator, and the users are the guardians.
-///
-/// # Errors
-/// Fails if an embedded table cannot be read or the genesis is inconsistent.
 pub fn compose(
     time: TimeMs,
     founders: &[Founder],
@@ -115,7 +112,6 @@ pub fn compose(
 }
 
 /// Returns the funded genesis account of a node whose account key is `key`.
-#[must_use]
 pub fn node_account(key: PublicKey) -> GenesisAccount {
     GenesisAccount { policy: KeyPolicy::single(key), balance: NODE_BALANCE, region: None }
 }

@@ -60,9 +60,6 @@ impl Fleet {
 
     /// Starts queued nodes, up to a limit of [`STARTING_MAX`] concurrent joins. `joined` is the number of nodes that
     /// have already joined.
-    ///
-    /// # Errors
-    /// Fails if a process cannot be started.
     pub fn start_waiting(&mut self, joined: usize) -> Result<()> {
         while self.processes.len() < joined.saturating_add(STARTING_MAX)
             && let Some(node) = self.waiting.pop_front()
@@ -73,9 +70,6 @@ impl Fleet {
     }
 
     /// Restarts a node that exited or was killed.
-    ///
-    /// # Errors
-    /// Fails if the node does not exist or cannot be started.
     pub fn restart(&mut self, node: &NodeLayout) -> Result<()> {
         let process = self.run(node)?;
         let place = (node.number as usize).checked_sub(1).and_then(|at| self.processes.get_mut(at));
@@ -85,9 +79,6 @@ impl Fleet {
 
     /// Restarts crashed or killed nodes, like a service manager, and returns a message for each. Nodes that were asked
     /// to stop, or that refuse to start, are not restarted.
-    ///
-    /// # Errors
-    /// Fails if a process cannot be started.
     pub fn restart_crashed(&mut self, layout: &Layout) -> Result<Vec<String>> {
         let mut said = Vec::new();
         for node in &layout.nodes {
@@ -108,7 +99,6 @@ impl Fleet {
             .with_context(|| format!("cannot start {}", self.program.display()))
     }
 
-    #[must_use]
     pub fn processes(&self) -> &[NodeProcess] {
         &self.processes
     }
@@ -151,7 +141,6 @@ impl Fleet {
     }
 
     /// Returns each node's peak resident memory in KiB, or `None` for a process that has exited.
-    #[must_use]
     pub fn peak_rss_kib(&self) -> Vec<Option<u64>> {
         self.processes.iter().map(|node| peak_rss_kib(node.pid())).collect()
     }
@@ -163,7 +152,6 @@ fn is_crash(status: &ExitStatus) -> bool {
 }
 
 /// Returns the peak resident memory of a process in KiB, or `None` if it has exited or the system does not report it.
-#[must_use]
 pub fn peak_rss_kib(pid: u32) -> Option<u64> {
     memory_kib(pid, Memory::PeakResident).ok()
 }

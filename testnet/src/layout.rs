@@ -82,15 +82,11 @@ pub struct NodeLayout {
 
 impl NodeLayout {
     /// Returns the base URL of the HTTP API.
-    #[must_use]
     pub fn api_url(&self) -> String {
         format!("http://{}", self.api)
     }
 
     /// Reads the key of the node's account.
-    ///
-    /// # Errors
-    /// Fails if the key file cannot be read.
     pub fn account_key(&self) -> Result<SecretKey> {
         Ok(read_account_key(&datadir::keys_of(&self.data_dir).join(ACCOUNT_KEY_FILE))?)
     }
@@ -191,18 +187,12 @@ impl Layout {
     }
 
     /// Resets these parameters to their public-network defaults. Call it before starting any node.
-    ///
-    /// # Errors
-    /// Fails if the directory is not writable.
     pub fn use_defaults(&mut self, parameters: &[Parameter]) -> Result<()> {
         self.genesis.parameters.extend(parameters.iter().map(|parameter| (*parameter, parameter.default_value())));
         self.write()
     }
 
     /// Makes the nodes with these numbers the only volunteers, and rewrites the files. Call it before starting any node.
-    ///
-    /// # Errors
-    /// Fails if the directory is not writable.
     pub fn set_hubs(&mut self, numbers: &[u32]) -> Result<()> {
         for node in &mut self.nodes {
             node.is_volunteer = numbers.contains(&node.number);
@@ -213,25 +203,21 @@ impl Layout {
         self.write()
     }
 
-    #[must_use]
     pub fn genesis_file(&self) -> PathBuf {
         genesis_file(&self.dir)
     }
 
     /// Returns the path of the network file that external nodes use to join.
-    #[must_use]
     pub fn network_file(&self) -> PathBuf {
         self.dir.join("network.json")
     }
 
     /// Returns the directory of the operator and user keys.
-    #[must_use]
     pub fn keys_dir(&self) -> PathBuf {
         keys_dir(&self.dir)
     }
 
     /// Returns the path of the passphrase file that unlocks the keys.
-    #[must_use]
     pub fn passphrase_file(&self) -> PathBuf {
         passphrase_file(&self.dir)
     }
@@ -247,9 +233,6 @@ impl Layout {
     }
 
     /// Writes or rewrites the testnet's files. Call it only before any node has run.
-    ///
-    /// # Errors
-    /// Fails if a file cannot be written.
     pub fn write(&self) -> Result<()> {
         write(&self.genesis_file(), &serde_json::to_vec_pretty(&self.genesis)?)?;
         let entry =

@@ -44,7 +44,6 @@ impl ResourceProfile {
     }
 
     /// Returns the extra arguments for `node run`.
-    #[must_use]
     pub fn settings(self) -> &'static [&'static str] {
         match self {
             Self::Lean => &[],
@@ -78,9 +77,6 @@ impl NodeProcess {
     /// Starts `program` with `arguments` and appends its output to `log`.
     ///
     /// The child gets a parent-death signal, so it exits even if this process is killed.
-    ///
-    /// # Errors
-    /// Returns [`ProcessError`] if the log cannot be opened or the program cannot be started.
     pub fn start(name: &str, program: &Path, arguments: &[String], log: &Path) -> Result<Self, ProcessError> {
         Self::start_in(ResourceProfile::Lean, name, program, arguments, log)
     }
@@ -109,9 +105,6 @@ impl NodeProcess {
     }
 
     /// Like [`Self::start_in`], but the caller supplies stdout and stderr. `log` is stored but not opened.
-    ///
-    /// # Errors
-    /// Returns [`ProcessError`] if the program cannot be started.
     pub fn start_writing(
         environment: ResourceProfile,
         name: &str,
@@ -137,19 +130,16 @@ impl NodeProcess {
     }
 
     /// Returns the name used in messages.
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
     /// Returns the path of the log file.
-    #[must_use]
     pub fn log(&self) -> &Path {
         &self.log
     }
 
     /// Returns the process id.
-    #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
     }

@@ -58,14 +58,12 @@ impl Size {
 
     /// Returns true if there are more than 32 nodes. Such testnets use settings that reduce the load on the shared
     /// machine.
-    #[must_use]
     pub const fn is_large(self) -> bool {
         self.nodes > LARGE_TESTNET_NODES
     }
 
     /// Returns the number of agents on node `number` (starting at 1). Agents are spread evenly, and the first nodes
     /// take the remainder.
-    #[must_use]
     pub fn agents_of(self, number: u32) -> u32 {
         let nodes = self.nodes.max(1);
         self.agents / nodes + u32::from(number <= self.agents % nodes)

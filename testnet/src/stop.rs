@@ -24,9 +24,6 @@ pub struct StopFlag(Arc<AtomicBool>);
 
 impl StopFlag {
     /// Installs the signal handlers.
-    ///
-    /// # Errors
-    /// Fails if the operating system rejects a handler.
     pub fn install() -> std::io::Result<Self> {
         let stop = Self::default();
         for signal in [SIGINT, SIGTERM] {
@@ -39,23 +36,16 @@ impl StopFlag {
     }
 
     /// Returns true if shutdown was requested.
-    #[must_use]
     pub fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 
     /// Checks that shutdown has not been requested.
-    ///
-    /// # Errors
-    /// Returns [`Stopped`] if it has.
     pub fn check(&self) -> Result<(), Stopped> {
         if self.is_set() { Err(Stopped) } else { Ok(()) }
     }
 
     /// Sleeps for `time`, waking early if shutdown is requested.
-    ///
-    /// # Errors
-    /// Returns [`Stopped`] if shutdown was requested.
     pub fn pause(&self, time: Duration) -> Result<(), Stopped> {
         let mut left = time;
         while !left.is_zero() {

@@ -46,24 +46,17 @@ pub struct TrafficMeter {
 
 impl TrafficMeter {
     /// Starts measuring. `api_ports` maps each process id to its API port, whose connections are ignored.
-    ///
-    /// # Errors
-    /// Fails if `ss` cannot be run.
     pub fn start(api_ports: BTreeMap<u32, u16>) -> Result<Self> {
         Ok(Self::new(api_ports, &list_sockets()?, monotonic_us()))
     }
 
     /// Takes a sample.
-    ///
-    /// # Errors
-    /// Fails if `ss` cannot be run.
     pub fn sample(&mut self) -> Result<()> {
         self.add(&list_sockets()?, monotonic_us());
         Ok(())
     }
 
     /// Returns the traffic of a process between the start and the latest sample.
-    #[must_use]
     pub fn of(&self, pid: u32) -> Traffic {
         let seconds = self.sampled_us.saturating_sub(self.started_us).max(1) as f64 / 1e6;
         let total = self.totals.get(&pid).copied().unwrap_or_default();

@@ -23,14 +23,12 @@ const STALL_US: i64 = 5_000;
 const PROCESSES_MAX: usize = 8;
 
 /// Returns whether a wake-up delay of `late_us` microseconds shows that the machine stalled.
-#[must_use]
 pub const fn is_stall(late_us: i64) -> bool {
     late_us > STALL_US
 }
 
 /// Returns whether this process runs in CI. In CI, a timing check fails if the machine stalls too often. Elsewhere this
 /// only causes a warning.
-#[must_use]
 pub fn is_ci() -> bool {
     std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()))
 }
@@ -55,9 +53,6 @@ pub struct Witness(Vec<Sleeper>);
 
 impl Witness {
     /// Starts `count` processes of `program`, the `mesh30k` binary, and waits until they are ready.
-    ///
-    /// # Errors
-    /// Fails if a process cannot be started or exits.
     pub fn start(program: &Path, count: usize) -> Result<Self> {
         let start = |_| -> Result<Sleeper> {
             let mut child = Command::new(program)

@@ -48,7 +48,6 @@ impl Audit {
     ///
     /// # Panics
     /// Panics if the node is unreachable.
-    #[must_use]
     pub fn begin(mesh: &TestMesh, number: u32, payer: &str) -> Self {
         Self::of(mesh.api(number), mesh.account(payer))
     }
@@ -57,7 +56,6 @@ impl Audit {
     ///
     /// # Panics
     /// Panics if the node is unreachable.
-    #[must_use]
     pub fn of(api: ApiClient, payer: AccountId) -> Self {
         let before = api.account(&payer).expect("the payer's account");
         Self { locked_before: locked(&api), api, before }
@@ -104,7 +102,6 @@ impl Audit {
     ///
     /// # Panics
     /// Panics if the node is unreachable.
-    #[must_use]
     pub fn so_far(&self) -> Statement {
         self.read(self.api.account(&self.before.account).expect("the payer's account").height)
     }
@@ -139,7 +136,6 @@ impl Audit {
 
 impl Statement {
     /// Returns the sum of all payments, including charges.
-    #[must_use]
     pub fn cost_uftns(&self) -> u64 {
         self.payments.iter().map(|payment| payment.price.total.0).sum()
     }
@@ -151,7 +147,6 @@ impl Statement {
     }
 
     /// Returns the sum of everything that was ever locked.
-    #[must_use]
     pub fn locked_uftns(&self) -> u64 {
         self.escrows.iter().map(|(_, locked)| locked.0).sum()
     }

@@ -15,9 +15,6 @@ pub struct Chain {
 
 impl Chain {
     /// Fetches all final blocks that a node has.
-    ///
-    /// # Errors
-    /// Fails if the node is unreachable.
     pub fn fetch(client: &ApiClient) -> Result<Self, ClientError> {
         let tip = client.status()?.final_height;
         let mut blocks = BTreeMap::new();
@@ -34,7 +31,6 @@ impl Chain {
     }
 
     /// Maps each transaction id to the heights of the blocks that contain it.
-    #[must_use]
     pub fn places(&self) -> BTreeMap<TxId, Vec<Height>> {
         let mut places: BTreeMap<TxId, Vec<Height>> = BTreeMap::new();
         for (height, block) in &self.blocks {
@@ -47,7 +43,6 @@ impl Chain {
 
     /// Returns the height of the first block whose parent hash does not match the preceding block. `None` means that
     /// the hash chain is intact.
-    #[must_use]
     pub fn gap(&self) -> Option<Height> {
         let broken = |((_, below), (_, above)): &((&Height, &BlockRow), (&Height, &BlockRow))| above.parent != below.id;
         self.blocks.iter().zip(self.blocks.iter().skip(1)).find(broken).map(|(_, (height, _))| *height)
@@ -55,17 +50,11 @@ impl Chain {
 }
 
 /// Fetches one final block from a node.
-///
-/// # Errors
-/// Fails if the node is unreachable or does not have the block.
 pub fn block(client: &ApiClient, height: Height) -> Result<BlockRow, ClientError> {
     client.block(height)
 }
 
 /// Fetches the id of a final block from a node.
-///
-/// # Errors
-/// Fails if the node is unreachable or does not have the block.
 pub fn block_id(client: &ApiClient, height: Height) -> Result<Hash, ClientError> {
     block(client, height).map(|row| row.id)
 }

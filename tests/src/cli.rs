@@ -44,7 +44,6 @@ impl Shell {
     ///
     /// # Panics
     /// Panics if the binary is missing.
-    #[must_use]
     pub fn new(home: &Path) -> Self {
         Self { home: home.to_owned(), program: program(), variables: Vec::new() }
     }
@@ -53,7 +52,6 @@ impl Shell {
     ///
     /// # Panics
     /// Panics if the binary is missing or the mesh's passphrase cannot be read.
-    #[must_use]
     pub fn of(home: &Path, mesh: &TestMesh) -> Self {
         let layout = mesh.layout();
         let passphrase = fs::read_to_string(layout.passphrase_file()).expect("the mesh has a passphrase");
@@ -69,7 +67,6 @@ impl Shell {
     }
 
     /// Returns the home directory, which is also the working directory of commands.
-    #[must_use]
     pub fn home(&self) -> &Path {
         &self.home
     }
@@ -199,7 +196,6 @@ pub struct Background {
 
 impl Background {
     /// Returns the command's output so far: standard output, then standard error.
-    #[must_use]
     pub fn said(&self) -> String {
         format!("{}\n{}", read(&self.out), read(&self.err))
     }
@@ -215,7 +211,6 @@ impl Background {
     }
 
     /// Returns the process id.
-    #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
@@ -287,7 +282,6 @@ impl Drop for Background {
 }
 
 /// Collapses all whitespace in `text` to single spaces.
-#[must_use]
 pub fn unwrapped(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -15,7 +15,6 @@ pub struct FakeClock {
 
 impl FakeClock {
     /// Creates a clock that is correct.
-    #[must_use]
     pub fn new(offset_file: PathBuf) -> Self {
         let preload = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
         let library = String::from_utf8(preload.expect("apt-get install faketime").stdout).unwrap();
@@ -25,13 +24,11 @@ impl FakeClock {
     }
 
     /// Returns the arguments with which `env` runs a program on this clock.
-    #[must_use]
     pub fn variables(&self) -> String {
         self.environment().map(|(name, value)| format!("{name}='{value}'")).join(" ")
     }
 
     /// Makes all commands of `shell` run on this clock.
-    #[must_use]
     pub fn apply_to(&self, shell: Shell) -> Shell {
         self.environment().into_iter().fold(shell, |shell, (name, value)| shell.with(name, value))
     }

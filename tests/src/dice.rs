@@ -11,7 +11,6 @@ pub struct Dice(Hash);
 
 impl Dice {
     /// Creates a generator. The streams of one seed are independent.
-    #[must_use]
     pub fn new(seed: u64, stream: &str) -> Self {
         Self(Hash::of(format!("{seed} {stream}").as_bytes()))
     }

@@ -37,7 +37,6 @@ pub struct Commands<'a>(Vec<&'a str>);
 
 impl<'a> Commands<'a> {
     /// Reads the commands of a page or a [`section`].
-    #[must_use]
     pub fn of(text: &'a str) -> Self {
         let lines = blocks(text).filter(|(language, _)| *language == "sh").flat_map(|(_, block)| block.lines());
         let bare = lines.map(|line| line.split_once(" #").map_or(line, |(command, _)| command).trim());
@@ -56,7 +55,6 @@ impl<'a> Commands<'a> {
     }
 
     /// Returns the remaining commands, one on each line.
-    #[must_use]
     pub fn script(self) -> String {
         self.0.join("\n")
     }
@@ -75,7 +73,6 @@ impl<'a> Commands<'a> {
 ///
 /// # Panics
 /// Panics if the page has no such heading.
-#[must_use]
 #[track_caller]
 pub fn section<'a>(page: &'a str, heading: &str) -> &'a str {
     let found = page.split("\n## ").find_map(|section| section.strip_prefix(heading)?.strip_prefix('\n'));
@@ -86,7 +83,6 @@ pub fn section<'a>(page: &'a str, heading: &str) -> &'a str {
 ///
 /// # Panics
 /// Panics if there is none.
-#[must_use]
 #[track_caller]
 pub fn block<'a>(page: &'a str, words: &str) -> &'a str {
     let found = blocks(page).find(|(_, text)| text.contains(words));
@@ -97,7 +93,6 @@ pub fn block<'a>(page: &'a str, words: &str) -> &'a str {
 ///
 /// # Panics
 /// Panics if `home` is not writable.
-#[must_use]
 pub fn shell(home: &Path, mesh: &TestMesh) -> Shell {
     let layout = mesh.layout();
     let node = |node: &NodeLayout| RunningNode { name: node.name.clone(), pid: 0, api: node.api_url() };
@@ -125,7 +120,6 @@ pub fn shell(home: &Path, mesh: &TestMesh) -> Shell {
 ///
 /// # Panics
 /// Panics if a command fails, or the page takes more than three minutes.
-#[must_use]
 #[track_caller]
 pub fn run(mesh: &TestMesh, page: &str) -> String {
     let home = tempfile::tempdir().expect("a temporary folder");
@@ -136,7 +130,6 @@ pub fn run(mesh: &TestMesh, page: &str) -> String {
 ///
 /// # Panics
 /// Same as [`run`].
-#[must_use]
 #[track_caller]
 pub fn run_in(shell: &Shell, page: &str) -> String {
     let (path, heading) = page.split_once('#').map_or((page, None), |(path, heading)| (path, Some(heading)));

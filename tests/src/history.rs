@@ -50,13 +50,11 @@ pub struct History {
 
 impl History {
     /// Returns the number of payments that reached at least the given stage.
-    #[must_use]
     pub fn count(&self, at_least: Acknowledged) -> usize {
         self.payments.iter().filter(|payment| payment.acknowledged >= at_least).count()
     }
 
     /// Checks `chain` and the final balances against the acknowledgements. Returns one message per violation.
-    #[must_use]
     pub fn violations(&self, chain: &Chain, after: &BTreeMap<AccountId, u64>) -> Vec<String> {
         let places = chain.places();
         let mut violations = Vec::new();

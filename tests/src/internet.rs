@@ -86,7 +86,6 @@ impl Internet {
     ///
     /// # Panics
     /// Panics if the tools or privileges are missing.
-    #[must_use]
     pub fn create() -> Self {
         let backbone = Namespace::new("backbone").expect("this test needs root and iproute2, for network namespaces");
         Command::new("nft").arg("--version").output().expect("this test needs nftables");
@@ -116,7 +115,6 @@ impl Internet {
     }
 
     /// Gives the links of the machines these round-trip times, in the order in which they were added. Needs Python.
-    #[must_use]
     pub fn delay(&self, round_trips_ms: &[u32]) -> Daemon {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.backbone.0, "python3", "-c", include_str!("delay.py")]);
@@ -177,7 +175,6 @@ pub struct Machine {
 
 impl Machine {
     /// Returns the machine's public IP address.
-    #[must_use]
     pub fn ip(&self) -> String {
         format!("{}.{}", self.net, self.host)
     }
@@ -193,7 +190,6 @@ impl Machine {
     ///
     /// # Panics
     /// Panics if miniupnpd is not installed.
-    #[must_use]
     pub fn grant_port(&self, port: u16, dir: &Path) -> Daemon {
         Command::new("miniupnpd").arg("--version").output().expect("this test needs miniupnpd-nftables");
         // miniupnpd requires a public external address, so configure a dummy one.
@@ -213,7 +209,6 @@ impl Machine {
     }
 
     /// Returns the number of bytes that the machine's link has received, according to the kernel.
-    #[must_use]
     pub fn received_bytes(&self) -> u64 {
         self.edge.sh("cat /sys/class/net/uplink/statistics/rx_bytes").trim().parse().unwrap()
     }

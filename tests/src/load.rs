@@ -51,7 +51,6 @@ impl Load {
     ///
     /// # Panics
     /// Panics if a client's account cannot be read.
-    #[must_use]
     pub fn start(clients: Vec<Client>) -> Self {
         let stop = Arc::<AtomicBool>::default();
         let settled = Arc::default();
@@ -90,7 +89,6 @@ impl Load {
     ///
     /// # Panics
     /// Panics if a client thread panicked.
-    #[must_use]
     pub fn finish(self) -> History {
         self.stop.store(true, Ordering::Relaxed);
         let joined = self.threads.into_iter().map(|thread| thread.join().expect("a client gave up"));

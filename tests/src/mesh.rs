@@ -55,7 +55,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// Panics if the mesh does not form.
-    #[must_use]
     pub fn start(nodes: usize, validators: usize, agents: u32) -> Self {
         Self::start_with(nodes, validators, agents, |_| {})
     }
@@ -64,7 +63,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// Panics if the mesh does not form.
-    #[must_use]
     pub fn start_with(nodes: usize, validators: usize, agents: u32, prepare: impl FnOnce(&mut Layout)) -> Self {
         let program = program();
         let home = tempfile::Builder::new().prefix("mesh30k-test-").tempdir().expect("a temporary folder");
@@ -87,7 +85,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// Panics if the mesh does not form.
-    #[must_use]
     pub fn start_for_voting(nodes: usize, validators: usize, agents: u32) -> Self {
         Self::start_with(nodes, validators, agents, |layout| {
             layout.genesis.parameters.set(Parameter::VotingMs, 10_000);
@@ -99,7 +96,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// Panics if the mesh does not form.
-    #[must_use]
     pub fn start_with_open_votes(nodes: usize, validators: usize, agents: u32) -> Self {
         Self::start_with(nodes, validators, agents, |layout| {
             layout.genesis.parameters.set(Parameter::VotingMs, 3_600_000);
@@ -117,19 +113,16 @@ impl TestMesh {
     }
 
     /// Returns the layout of the mesh's files and nodes.
-    #[must_use]
     pub const fn layout(&self) -> &Layout {
         &self.layout
     }
 
     /// Returns the numbers of all nodes.
-    #[must_use]
     pub fn numbers(&self) -> Vec<u32> {
         self.layout.nodes.iter().map(|node| node.number).collect()
     }
 
     /// Returns the numbers of all nodes except `number`.
-    #[must_use]
     pub fn others(&self, number: u32) -> Vec<u32> {
         self.numbers().into_iter().filter(|other| *other != number).collect()
     }
@@ -138,29 +131,21 @@ impl TestMesh {
     ///
     /// # Panics
     /// Panics if the node does not exist.
-    #[must_use]
     pub fn node(&self, number: u32) -> &NodeLayout {
         self.layout.nodes.iter().find(|node| node.number == number).expect("a node of the mesh")
     }
 
     /// Returns an API client for a node.
-    #[must_use]
     pub fn api(&self, number: u32) -> ApiClient {
         ApiClient::with_timeout(&self.node(number).api_url(), ANSWER_MAX)
     }
 
     /// Fetches a node's status.
-    ///
-    /// # Errors
-    /// Fails if the node is unreachable.
     pub fn status(&self, number: u32) -> Result<Status, ClientError> {
         self.api(number).status()
     }
 
     /// Fetches the mesh tree from a node.
-    ///
-    /// # Errors
-    /// Fails if the node is unreachable.
     pub fn tree(&self, number: u32) -> Result<MeshTree, ClientError> {
         self.api(number).mesh_tree()
     }
@@ -169,7 +154,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// Panics if the node is unreachable.
-    #[must_use]
     pub fn height(&self, number: u32) -> Height {
         self.status(number).expect("a node's status").final_height
     }
@@ -178,7 +162,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// Panics if the node is unreachable or not registered.
-    #[must_use]
     pub fn id(&self, number: u32) -> NodeId {
         self.status(number).expect("a node's status").node.expect("a registered node")
     }
@@ -187,7 +170,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// Panics if no running node has that id.
-    #[must_use]
     pub fn number_of(&self, id: NodeId) -> u32 {
         let is_it = |number: &u32| self.status(*number).is_ok_and(|status| status.node == Some(id));
         self.numbers().into_iter().find(is_it).unwrap_or_else(|| panic!("no living node is number {id} on the ledger"))
@@ -197,7 +179,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// Panics if they do not agree in time.
-    #[must_use]
     pub fn leader(&self) -> u32 {
         let validators = self.layout.size.validators;
         let leader = wait_until("the validators agree on a leader", OUTCOME_TIMEOUT, || {
@@ -265,7 +246,6 @@ impl TestMesh {
     }
 
     /// Returns a node's complete log.
-    #[must_use]
     pub fn log(&self, number: u32) -> String {
         String::from_utf8_lossy(&fs::read(&self.node(number).log).unwrap_or_default()).into_owned()
     }
@@ -315,7 +295,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// Panics if the key cannot be unlocked or the node is unreachable.
-    #[must_use]
     pub fn wallet(&self, name: &str, number: u32) -> Wallet {
         let key = self.layout.unlock(name).expect("a key of the testnet");
         // Use the default timeout, because wallet requests may long-poll for finality or completion.
@@ -345,7 +324,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// Panics if the key cannot be unlocked.
-    #[must_use]
     pub fn account(&self, name: &str) -> AccountId {
         KeyPolicy::single(self.layout.unlock(name).expect("a key of the testnet").public()).account()
     }
@@ -354,7 +332,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// Panics if a key cannot be unlocked or the first node is unreachable.
-    #[must_use]
     pub fn client(&self, from: &str, to: &str, nodes: &[u32]) -> Client {
         let first = nodes.first().copied().unwrap_or(1);
         Client {
@@ -369,7 +346,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// Panics if the node is unreachable.
-    #[must_use]
     pub fn balances(&self, number: u32, names: &[&str]) -> BTreeMap<AccountId, u64> {
         let balance = |name: &&str| {
             let account = self.account(name);

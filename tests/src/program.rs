@@ -10,7 +10,6 @@ pub const PROGRAM_VARIABLE: &str = "CARGO_BIN_EXE_mesh30k";
 ///
 /// # Panics
 /// Panics if the binary does not exist.
-#[must_use]
 pub fn program() -> PathBuf {
     let named = std::env::var_os(PROGRAM_VARIABLE).map(PathBuf::from);
     let found = named.unwrap_or_else(|| {

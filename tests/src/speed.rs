@@ -33,7 +33,6 @@ pub enum Attempt {
 impl Attempt {
     /// Classifies an attempt that took `took`. `voids` is the number of earlier attempts that were discarded because of
     /// a stall.
-    #[must_use]
     pub fn judge(took: Duration, bound: Duration, witness_late_us: i64, voids: usize) -> Self {
         if took <= bound {
             Self::Met

@@ -11,7 +11,6 @@ use serde_json::Value;
 ///
 /// # Panics
 /// If the node has no intact store.
-#[must_use]
 pub fn snapshot(data_dir: &Path) -> Store {
     Store::open_read_only(data_dir).expect("the store is intact").expect("the node has a store")
 }
@@ -20,7 +19,6 @@ pub fn snapshot(data_dir: &Path) -> Store {
 ///
 /// # Panics
 /// If they cannot be read.
-#[must_use]
 pub fn task_journal(store: &Store, task: &str) -> String {
     let id: Hash = task.parse().expect("a task's id");
     let records = Log::new(store, Table::Tasks, &id.0).read().remaining_records::<Value>();
@@ -28,7 +26,6 @@ pub fn task_journal(store: &Store, task: &str) -> String {
 }
 
 /// Returns the key of one of a run's values in [`Table::RunItems`], such as its `summary`.
-#[must_use]
 pub fn run_item_key(run: Hash, name: &str) -> Vec<u8> {
     [run.0.as_slice(), name.as_bytes()].concat()
 }
@@ -37,7 +34,6 @@ pub fn run_item_key(run: Hash, name: &str) -> Vec<u8> {
 ///
 /// # Panics
 /// If there is none.
-#[must_use]
 pub fn write_ahead_log(data_dir: &Path) -> PathBuf {
     let entries = fs::read_dir(data_dir.join(DIR)).expect("the node has a store");
     let paths = entries.map(|entry| entry.expect("the store can be listed").path());

@@ -14,15 +14,11 @@ use rustix::process::Pid;
 const CAT_TIMEOUT_MS: u64 = 60_000;
 
 /// Returns the path of one of the repository's own WASI programs, `toolbox.wasm` or `colstats.wasm`.
-#[must_use]
 pub fn wasi_program(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/tasks/sandbox/programs").join(name)
 }
 
 /// Stores the inputs in the node of `owner`, and describes a task that runs `toolbox.wasm` on each of them.
-///
-/// # Errors
-/// Fails if an upload fails.
 pub fn toolbox_task(owner: &ApiClient, args: &[&str], inputs: &[impl AsRef<[u8]>]) -> Result<TaskSpec, ClientError> {
     let module = owner.put_blob_file(&wasi_program("toolbox.wasm"))?;
     let stdins = inputs.iter().map(|input| owner.put_blob_bytes(input.as_ref())).collect::<Result<Vec<_>, _>>()?;
@@ -30,9 +26,6 @@ pub fn toolbox_task(owner: &ApiClient, args: &[&str], inputs: &[impl AsRef<[u8]>
 }
 
 /// Submits a task to the wallet's node, with a mandate of the wallet's account. Returns the task's id.
-///
-/// # Errors
-/// Fails if the node refuses the task or is unreachable.
 ///
 /// # Panics
 /// Panics if the node is not on the ledger.
@@ -44,9 +37,6 @@ pub fn submit(payer: &Wallet, mut spec: TaskSpec) -> Result<Hash, ClientError> {
 }
 
 /// Has one of `hosts` copy `input`, bypassing the cache. `hosts` must not include the wallet's own node.
-///
-/// # Errors
-/// Returns the reason why the task was refused or failed.
 ///
 /// # Panics
 /// Panics if the task ends with another output or was not paid.
@@ -70,7 +60,6 @@ pub fn paid_cat(payer: &Wallet, hosts: &[NodeId], input: &[u8]) -> Result<PartRu
 }
 
 /// Returns the sandbox worker processes of the node whose process id is `node`.
-#[must_use]
 pub fn sandbox_workers(node: u32) -> Vec<Pid> {
     let worker = |path: PathBuf| {
         let is_child = fs::read_to_string(path.join("status")).ok()?.contains(&format!("\nPPid:\t{node}\n"));

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 ///
 /// # Panics
 /// Panics if the installation is missing or incomplete.
-#[must_use]
 #[track_caller]
 pub fn installed(name: &str) -> PathBuf {
     let cache = match env::var_os("XDG_CACHE_HOME") {

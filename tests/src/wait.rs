@@ -17,13 +17,11 @@ pub struct Stopwatch(u64);
 
 impl Stopwatch {
     /// Starts the stopwatch.
-    #[must_use]
     pub fn start() -> Self {
         Self(monotonic_us())
     }
 
     /// Returns the time since the start.
-    #[must_use]
     pub fn elapsed(self) -> Duration {
         Duration::from_micros(monotonic_us().saturating_sub(self.0))
     }

@@ -19,7 +19,6 @@ pub struct Console {
 
 impl Console {
     /// Creates a console. If `json` is set, text goes to stderr and stdout is reserved for the JSON report.
-    #[must_use]
     pub fn new(json: bool) -> Self {
         let is_terminal = if json { io::stderr().is_terminal() } else { io::stdout().is_terminal() };
         Self { to_stderr: json, is_terminal, on_broken_pipe: OnBrokenPipe::Exit }
@@ -27,7 +26,6 @@ impl Console {
 
     /// Like [`Self::new`], but the process keeps running if stdout is closed. Use this in a process that runs a
     /// testnet.
-    #[must_use]
     pub fn for_testnet(json: bool) -> Self {
         Self { on_broken_pipe: OnBrokenPipe::Continue, ..Self::new(json) }
     }
@@ -85,7 +83,6 @@ impl Console {
     }
 
     /// Returns a progress bar with `length` steps. It is hidden unless the output is a terminal.
-    #[must_use]
     pub fn progress(&self, length: u64) -> ProgressBar {
         if !self.is_terminal {
             return ProgressBar::hidden();
@@ -99,7 +96,6 @@ impl Console {
     }
 
     /// Returns whether the output is a terminal.
-    #[must_use]
     pub const fn is_terminal(&self) -> bool {
         self.is_terminal
     }

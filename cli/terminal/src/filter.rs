@@ -42,7 +42,6 @@ pub(crate) struct Filter {
 
 impl Escapes {
     /// Filters a complete text.
-    #[must_use]
     pub fn apply(self, bytes: &[u8]) -> String {
         let mut filter = Filter::new(self);
         let shown = filter.push(bytes);

@@ -10,7 +10,6 @@ const EIGHTHS: [char; 8] = ['▏', '▎', '▍', '▌', '▋', '▊', '▉', '�
 /// Renders one line per bin, with its range, bar and count.
 ///
 /// `missing` is the number of enrolled agents that never acted. They count as having missed T and get their own line.
-#[must_use]
 pub fn histogram(errors_us: &[i64], missing: u64) -> Vec<String> {
     let counts = bin_counts(errors_us);
     let most = counts.iter().copied().max().unwrap_or(0).max(missing);
@@ -47,7 +46,6 @@ fn line(label: &str, count: u64, most: u64, is_centre: bool) -> String {
 }
 
 /// Renders a bar of at most `columns` characters. Any non-zero count is visible.
-#[must_use]
 pub fn bar(count: u64, most: u64, columns: usize) -> String {
     if count == 0 || most == 0 {
         return String::new();

@@ -23,7 +23,6 @@ pub enum Tone {
 
 impl Tone {
     /// Starts a line with `text` in this style.
-    #[must_use]
     pub fn of(self, text: impl AsRef<str>) -> Line {
         Line::default().and(self, text)
     }
@@ -64,19 +63,16 @@ impl Line {
         self
     }
 
-    #[must_use]
     pub fn pieces(&self) -> &[(Tone, String)] {
         &self.0
     }
 
     /// Returns the display width in columns.
-    #[must_use]
     pub fn width(&self) -> usize {
         self.0.iter().map(|(_, text)| width(text)).sum()
     }
 
     /// Appends `text` with word wrapping. Continuation lines are aligned with the start of `text`.
-    #[must_use]
     pub fn paragraph(self, tone: Tone, text: &str, columns: usize) -> Vec<Self> {
         let indent = Tone::Plain.of(" ".repeat(self.width()));
         let lines = wrap(&visible(text), "", columns.saturating_sub(self.width()));
@@ -86,7 +82,6 @@ impl Line {
 
     /// Hard-wraps the line at `columns`. Continuation lines are indented, so they cannot be mistaken for separate
     /// lines.
-    #[must_use]
     pub fn fold(self, columns: usize) -> Vec<Self> {
         if self.width() <= columns {
             return vec![self];

@@ -61,13 +61,11 @@ pub fn erase_line() {
 }
 
 /// Returns whether stdout and stderr go to the same terminal, file or pipe, as after `2>&1`.
-#[must_use]
 pub fn is_merged() -> bool {
     *IS_MERGED
 }
 
 /// Returns whether output has left an unfinished line where stderr goes.
-#[must_use]
 pub fn is_mid_line() -> bool {
     IS_MID_LINE.load(Ordering::Relaxed)
 }
@@ -97,7 +95,6 @@ pub(crate) fn leads_to_stderr(stream: BorrowedFd<'_>) -> bool {
 }
 
 /// Returns whether stderr is a socket, as it is for a service that logs to systemd's journal.
-#[must_use]
 pub fn is_stderr_socket() -> bool {
     metadata(io::stderr().as_fd()).is_ok_and(|file| file.file_type().is_socket())
 }
@@ -107,13 +104,11 @@ fn metadata(stream: BorrowedFd<'_>) -> io::Result<Metadata> {
 }
 
 /// Returns the first error from writing to stdout, such as a full disk.
-#[must_use]
 pub fn failure() -> Option<&'static io::Error> {
     FAILURE.get()
 }
 
 /// Returns the width for wrapped text: [`COLUMNS`](crate::COLUMNS), or the terminal's width if that is smaller.
-#[must_use]
 pub fn columns() -> usize {
     terminal_columns().map_or(crate::COLUMNS, |columns| columns.min(crate::COLUMNS))
 }

@@ -18,7 +18,6 @@ pub struct ByteStream {
 
 impl ByteStream {
     /// Writes to `file`. `escapes` applies if that is a terminal.
-    #[must_use]
     pub fn new(file: File, escapes: Escapes) -> Self {
         let filter = file.is_terminal().then(|| Filter::new(escapes));
         let is_beside_messages = leads_to_stderr(file.as_fd());
@@ -26,17 +25,11 @@ impl ByteStream {
     }
 
     /// Writes to stdout.
-    ///
-    /// # Errors
-    /// The file descriptor cannot be duplicated.
     pub fn stdout(escapes: Escapes) -> io::Result<Self> {
         Ok(Self::new(io::stdout().as_fd().try_clone_to_owned()?.into(), escapes))
     }
 
     /// Writes to stdout without a filter, for a remote terminal that the user has asked for.
-    ///
-    /// # Errors
-    /// The file descriptor cannot be duplicated.
     pub fn unfiltered_stdout() -> io::Result<Self> {
         let mut stream = Self::stdout(Escapes::Colours)?;
         stream.filter = None;
@@ -44,14 +37,10 @@ impl ByteStream {
     }
 
     /// Writes to stderr.
-    ///
-    /// # Errors
-    /// The file descriptor cannot be duplicated.
     pub fn stderr(escapes: Escapes) -> io::Result<Self> {
         Ok(Self::new(io::stderr().as_fd().try_clone_to_owned()?.into(), escapes))
     }
 
-    #[must_use]
     pub const fn is_terminal(&self) -> bool {
         self.filter.is_some()
     }

@@ -21,7 +21,6 @@ const GAP: usize = 2;
 /// 3. One `heading: value` record per row.
 ///
 /// Nothing is truncated. A hash is not split if it fits on a line.
-#[must_use]
 pub fn table(headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) -> Vec<String> {
     fitted(headings, right, rows, terminal_columns().unwrap_or(usize::MAX))
 }

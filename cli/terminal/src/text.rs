@@ -3,7 +3,6 @@
 use mesh30k_ledger::types::SpanMs;
 
 /// Formats an integer with thousands separators: `1,680`.
-#[must_use]
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -19,7 +18,6 @@ pub fn grouped(number: u64) -> String {
 /// Formats a percentage with one decimal place, or `-` if `whole` is 0.
 ///
 /// Only an empty share is `0.0 %`, and only a complete one is `100.0 %`: it rounds down, and a tiny share is `< 0.1 %`.
-#[must_use]
 pub fn percent(part: u64, whole: u64) -> String {
     match (u128::from(part) * 1_000).checked_div(u128::from(whole)) {
         None => "-".to_owned(),
@@ -30,7 +28,6 @@ pub fn percent(part: u64, whole: u64) -> String {
 
 /// Formats microseconds as milliseconds. Uses two decimal places below 10 ms, one below 100 ms, and otherwise none.
 /// Values of 10 s or more use larger units.
-#[must_use]
 pub fn millis(us: u64) -> String {
     match us {
         0..10_000 => format!("{}.{:02} ms", us / 1_000, us % 1_000 / 10),
@@ -41,7 +38,6 @@ pub fn millis(us: u64) -> String {
 }
 
 /// Formats a count with its noun: `1 agent`, `1,200 agents`.
-#[must_use]
 pub fn count(number: usize, noun: &str) -> String {
     format!("{} {noun}{}", grouped(number as u64), if number == 1 { "" } else { "s" })
 }
@@ -55,7 +51,6 @@ pub(crate) fn width(text: &str) -> usize {
 
 /// Wraps text into lines of at most `columns` columns, each starting with `indent`. A word that does not fit gets its
 /// own line.
-#[must_use]
 pub fn wrap(text: &str, indent: &str, columns: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = String::new();

@@ -99,7 +99,6 @@ pub struct Stance {
 
 impl Stance {
     /// Returns this stance with nothing but its prevote.
-    #[must_use]
     pub fn prevote_only(&self) -> Self {
         Self { accepted: BTreeSet::new(), lock: None, ..*self }
     }

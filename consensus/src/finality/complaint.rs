@@ -45,7 +45,6 @@ pub struct SignedComplaint {
 
 impl Complaint {
     /// Signs the complaint for this chain.
-    #[must_use]
     pub fn sign(self, context: &ChainContext, key: &SecretKey) -> SignedComplaint {
         SignedComplaint { complaint: self, signature: key.sign(self.signing_hash(context).as_bytes()) }
     }
@@ -57,7 +56,6 @@ impl Complaint {
 
 impl SignedComplaint {
     /// Returns whether one member of `set` has signed this complaint about another.
-    #[must_use]
     pub fn is_valid(&self, set: &ValidatorSet, context: &ChainContext) -> bool {
         let Complaint { accuser, accused, .. } = self.complaint;
         if accuser == accused || set.get(accused).is_none() {
@@ -70,7 +68,6 @@ impl SignedComplaint {
 
 /// Returns the number of complaints that suspend a validator: a majority of the others, and at least two. The tolerated
 /// number of Byzantine validators is below this threshold.
-#[must_use]
 pub fn complaints_needed(validators: usize) -> usize {
     (validators.saturating_sub(1) / 2 + 1).max(2)
 }
@@ -87,7 +84,6 @@ pub struct Suspension {
 impl Suspension {
     /// Summarises the complaints without verifying them. Returns `None` unless they are by different accusers, about
     /// one validator in one epoch, and within [`COMPLAINT_WINDOW_MS`].
-    #[must_use]
     pub fn of(complaints: &[SignedComplaint]) -> Option<Self> {
         let all = || complaints.iter().map(|signed| signed.complaint);
         let first = all().min_by_key(|one| one.time)?;
@@ -102,7 +98,6 @@ impl Suspension {
     }
 
     /// Returns the suspension as an offence for the Raft group, or `None` if it is not in force at `now`.
-    #[must_use]
     pub fn offence(&self, now: TimeMs) -> Option<Offence> {
         let Complaint { accused, kind, count, term, time, .. } = self.complaint;
         let length = SUSPENSION_BACKOFF.delay(count.saturating_sub(1));

@@ -116,7 +116,6 @@ impl From<Equivocation> for Evidence {
 impl Evidence {
     /// Converts this evidence to slashable equivocations for the ledger. Two conflicting certificates yield one
     /// equivocation for each validator that signed both, provided that their phase, epoch, round and height match.
-    #[must_use]
     pub fn equivocations(&self) -> Vec<Equivocation> {
         match self {
             Self::DoubleVote { first, second } => vec![Equivocation::Votes { first: *first, second: *second }],
@@ -143,7 +142,6 @@ impl Evidence {
     }
 
     /// Returns the suspension from leadership that this evidence establishes, if it consists of complaints.
-    #[must_use]
     pub fn suspension(&self) -> Option<Suspension> {
         if let Self::Complaints { complaints } = self { Suspension::of(complaints) } else { None }
     }

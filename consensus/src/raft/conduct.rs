@@ -44,7 +44,6 @@ pub enum OffenceKind {
 
 impl OffenceKind {
     /// Returns the stable name used in metrics and in the API.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::UnprovenTerm => "unproven-term",

@@ -81,7 +81,6 @@ pub struct GroupConfig {
 
 impl GroupConfig {
     /// Returns the preset for the global group of an epoch and generation.
-    #[must_use]
     pub const fn global(epoch: u32, generation: u32, me: MemberId, store_id: StoreId) -> Self {
         let id = GroupId::global(epoch, generation);
         Self {
@@ -95,7 +94,6 @@ impl GroupConfig {
     }
 
     /// Returns the preset for a sector group.
-    #[must_use]
     pub const fn sector(id: GroupId, me: MemberId, store_id: StoreId) -> Self {
         let timing = Timing::SECTOR;
         let durability = Durability::Unsynced;

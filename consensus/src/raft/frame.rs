@@ -52,7 +52,6 @@ pub(crate) enum FrameError {
 }
 
 /// Returns a check that accepts every data directory, for tests and single-user setups.
-#[must_use]
 pub fn accept_any_peer() -> PeerCheck {
     Arc::new(|_, _| Ok(()))
 }

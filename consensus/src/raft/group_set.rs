@@ -58,13 +58,11 @@ impl<RT: AsyncRuntime> Clone for GroupSet<RT> {
 
 impl<RT: AsyncRuntime> GroupSet<RT> {
     /// Creates an empty set.
-    #[must_use]
     pub fn new(config: GroupSetConfig) -> Self {
         Self { config: Arc::new(config), groups: Arc::default(), read_only: Arc::default() }
     }
 
     /// Returns the preset configuration for a group on this node.
-    #[must_use]
     pub fn preset(&self, id: GroupId) -> GroupConfig {
         let me = self.config.me;
         let store_id = self.config.store_id;
@@ -104,9 +102,6 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
     }
 
     /// Stops a group and removes it from the set. Its log is kept.
-    ///
-    /// # Errors
-    /// Returns [`GroupError::Unknown`] if the group is not running on this node.
     pub async fn stop(&self, id: GroupId) -> Result<(), GroupError> {
         let group = self.get(id).ok_or(GroupError::Unknown { group: id })?;
         group.shutdown().await;
@@ -178,7 +173,6 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
     }
 
     /// Returns a group if it is running.
-    #[must_use]
     pub fn get(&self, id: GroupId) -> Option<Group<RT>> {
         match self.groups.read().get(&id) {
             Some(Slot::Running(group)) => Some(group.clone()),
@@ -187,7 +181,6 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
     }
 
     /// Returns the ids of the running groups.
-    #[must_use]
     pub fn ids(&self) -> Vec<GroupId> {
         let groups = self.groups.read();
         let running = groups.iter().filter(|(_, slot)| matches!(slot, Slot::Running(_)));

@@ -80,9 +80,6 @@ impl Drop for InFlightSlot<'_> {
 impl<RT: AsyncRuntime> Group<RT> {
     /// Opens the group's log, replays the entries known to be committed and starts Raft. The group accepts requests
     /// only from the voters of `electorate`.
-    ///
-    /// # Errors
-    /// Returns [`GroupError`] if the configuration is invalid, the log is corrupt or the store fails.
     pub async fn start(
         config: GroupConfig,
         store: Arc<dyn KvStore>,
@@ -118,7 +115,6 @@ impl<RT: AsyncRuntime> Group<RT> {
         Ok(Self { config, raft, machine, check, elections, gate, in_flight: Arc::new(AtomicUsize::new(0)) })
     }
 
-    #[must_use]
     pub const fn id(&self) -> GroupId {
         self.config.id
     }
@@ -182,7 +178,6 @@ impl<RT: AsyncRuntime> Group<RT> {
     }
 
     /// Returns the current term and leader.
-    #[must_use]
     pub fn leadership(&self) -> Leadership {
         Leadership::of(&self.raft.server_metrics().borrow_watched())
     }
@@ -190,7 +185,6 @@ impl<RT: AsyncRuntime> Group<RT> {
     /// Returns the error that has stopped the group, such as a failed write. A shutdown is not a failure.
     ///
     /// A failed group keeps reporting its last leadership, so its owner must restart it.
-    #[must_use]
     pub fn failure(&self) -> Option<GroupError> {
         let fatal = self.raft.metrics().borrow_watched().running_state.clone().err()?;
         if matches!(fatal, Fatal::Stopped) {
@@ -200,53 +194,43 @@ impl<RT: AsyncRuntime> Group<RT> {
     }
 
     /// Subscribes to leadership changes.
-    #[must_use]
     pub fn watch(&self) -> LeadershipWatch<RT> {
         LeadershipWatch::new(self.raft.server_metrics())
     }
 
     /// Returns the leader, if known.
-    #[must_use]
     pub fn leader(&self) -> Option<MemberId> {
         self.leadership().leader
     }
 
-    #[must_use]
     pub fn term(&self) -> u64 {
         self.leadership().term
     }
 
     /// Returns whether this node is the leader.
-    #[must_use]
     pub fn is_leader(&self) -> bool {
         self.leadership().is_leader
     }
 
     /// Returns whether this node is the leader and has applied all entries of earlier terms. Only then may it propose
     /// entries that depend on the current state.
-    #[must_use]
     pub fn is_ready_leader(&self) -> bool {
         let now = self.leadership();
         now.is_leader && self.last_applied().is_some_and(|applied| applied.term == now.term)
     }
 
     /// Returns the position of the last applied entry.
-    #[must_use]
     pub fn last_applied(&self) -> Option<LogPosition> {
         self.raft.metrics().borrow_watched().last_applied.as_ref().map(position)
     }
 
     /// Returns the voters in the log's latest membership configuration.
-    #[must_use]
     pub fn voters(&self) -> BTreeSet<MemberId> {
         self.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect()
     }
 
     /// Starts a leadership transfer to another voter. Returns once the request is sent. Use `watch` to learn the
     /// outcome.
-    ///
-    /// # Errors
-    /// Returns [`GroupError::Stopped`] if the group has stopped.
     pub async fn transfer_leader(&self, to: MemberId) -> Result<(), GroupError> {
         self.raft.trigger().transfer_leader(to).await.map_err(|fatal| self.stopped(&fatal))
     }
@@ -329,7 +313,6 @@ impl<RT: AsyncRuntime> Group<RT> {
 
     /// Returns the voters that have asked this member for a pre-vote within the last five election timeouts. They are
     /// running, but follow no leader.
-    #[must_use]
     pub fn leaderless_voters(&self) -> Vec<MemberId> {
         self.elections.conduct(|conduct, now| conduct.leaderless(now))
     }
@@ -349,19 +332,16 @@ impl<RT: AsyncRuntime> Group<RT> {
     }
 
     /// Returns the latest offence of each voter, including those whose suspension has ended.
-    #[must_use]
     pub fn offences(&self) -> Vec<Offence> {
         self.elections.conduct(|conduct, now| conduct.offences(now))
     }
 
     /// Returns whether a voter has a suspension that has not ended.
-    #[must_use]
     pub fn is_suspended(&self, member: MemberId) -> bool {
         self.elections.conduct(|conduct, now| conduct.is_suspended(now, member))
     }
 
     /// Returns the entry that the application's policy has rejected, until this member accepts another append.
-    #[must_use]
     pub fn refused_entry(&self) -> Option<RefusedEntry> {
         self.gate.refused_entry()
     }
@@ -370,7 +350,6 @@ impl<RT: AsyncRuntime> Group<RT> {
     ///
     /// On the leader, the result is `None` if voters or keys have changed and the votes are no longer a majority. A new
     /// or returning member would not follow that leader, so the caller must restart the group, which ends the term.
-    #[must_use]
     pub fn election_proof(&self) -> Option<Proof> {
         let Leadership { term, leader, is_leader } = self.leadership();
         if is_leader {
@@ -382,7 +361,6 @@ impl<RT: AsyncRuntime> Group<RT> {
 
     /// Returns the number of appends and heartbeats accepted since startup. If the value changes between two calls,
     /// this member has heard from a leader in the meantime.
-    #[must_use]
     pub fn heard(&self) -> u64 {
         self.gate.heard()
     }
@@ -395,7 +373,6 @@ impl<RT: AsyncRuntime> Group<RT> {
         self.raft.runtime_config().elect(!read_only);
     }
 
-    #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.gate.is_read_only()
     }
@@ -428,9 +405,6 @@ impl<RT: AsyncRuntime> Group<RT> {
     }
 
     /// Triggers a snapshot immediately, for tests and for fast shutdown.
-    ///
-    /// # Errors
-    /// Returns [`GroupError::Stopped`] if the group has stopped.
     pub async fn snapshot_now(&self) -> Result<(), GroupError> {
         self.raft.trigger().snapshot().await.map_err(|fatal| self.stopped(&fatal))
     }

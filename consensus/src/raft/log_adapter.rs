@@ -31,7 +31,6 @@ impl<RT> Clone for LogStore<RT> {
 
 impl<RT> LogStore<RT> {
     /// Wraps an opened log.
-    #[must_use]
     pub const fn new(log: Arc<RaftLog>) -> Self {
         Self { log, reports_committed: true, runtime: PhantomData }
     }

@@ -24,7 +24,6 @@ pub enum Stage {
 
 impl Stage {
     /// Returns the hash that a member signs.
-    #[must_use]
     pub fn signing_hash(self, context: &ChainContext, group: GroupId, term: u64, candidate: MemberId) -> Hash {
         signing_hash(Domain::RaftVote, context, &encode(&(self as u8, group.key(), term, candidate)))
     }
@@ -52,7 +51,6 @@ impl Proof {
     /// Returns whether a majority of `voters` has signed. Other signatures are ignored, because their signers may have
     /// been replaced or may have rotated their keys. Their number is limited, because members store proofs and attach
     /// them to their own frames: a padded proof would make those frames too large to be accepted.
-    #[must_use]
     pub fn is_valid(&self, context: &ChainContext, group: GroupId, voters: &BTreeMap<MemberId, PublicKey>) -> bool {
         let is_signed = |stage: Stage, signer: &MemberId, signature: &Signature| {
             let hash = || stage.signing_hash(context, group, self.term, self.candidate);
@@ -80,7 +78,6 @@ pub struct Electorate {
 
 impl Electorate {
     /// Returns the electorate of a group whose voters and keys never change.
-    #[must_use]
     pub fn fixed(
         context: ChainContext,
         key: SecretKey,
@@ -96,7 +93,6 @@ impl Electorate {
     ///
     /// Members learn of a change at different times. A frame that a lagging ledger could explain is therefore refused
     /// without suspending its sender.
-    #[must_use]
     pub fn changing(
         context: ChainContext,
         key: impl Fn() -> Arc<SecretKey> + Send + Sync + 'static,

@@ -92,14 +92,12 @@ impl RaftLog {
     }
 
     /// Returns the group that this log belongs to.
-    #[must_use]
     pub const fn group(&self) -> GroupId {
         self.group
     }
 
     /// Returns the positions of the last purged entry and of the last entry. If no entries are stored, both are the
     /// last purged position.
-    #[must_use]
     pub fn extent(&self) -> (Option<LogPosition>, Option<LogPosition>) {
         let head = self.lock();
         (head.purged, head.last.or(head.purged))
@@ -236,9 +234,6 @@ impl RaftLog {
 
     /// Returns the stored application entries starting at `index`, including uncommitted ones. Call this only while the
     /// group is not running.
-    ///
-    /// # Errors
-    /// Returns [`LogError`] if the log cannot be read.
     pub fn entries_from(&self, index: u64) -> Result<Vec<Bytes>, LogError> {
         let entries = self.read(index..u64::MAX, usize::MAX)?;
         let own = entries.into_iter().filter_map(|entry| match entry.payload {

@@ -71,9 +71,6 @@ impl<RT> Clone for StateMachine<RT> {
 
 impl<RT> StateMachine<RT> {
     /// Wraps an application and loads the stored memberships of its group.
-    ///
-    /// # Errors
-    /// Returns [`LogError`] if the store cannot be read.
     pub fn open(kv: Arc<dyn KvStore>, group: GroupId, app: Box<dyn Application>) -> Result<Self, LogError> {
         let meta = MetaTable::new(Arc::clone(&kv), group);
         let memberships = meta.read(MEMBERSHIPS, MEMBERSHIPS_NAME)?.unwrap_or_default();

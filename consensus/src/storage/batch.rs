@@ -28,7 +28,6 @@ pub struct WriteBatch {
 }
 
 impl WriteBatch {
-    #[must_use]
     pub const fn new() -> Self {
         Self { writes: Vec::new() }
     }
@@ -52,18 +51,15 @@ impl WriteBatch {
     }
 
     /// Returns the writes in order.
-    #[must_use]
     pub fn writes(&self) -> &[Write] {
         &self.writes
     }
 
-    #[must_use]
     pub const fn len(&self) -> usize {
         self.writes.len()
     }
 
     /// Returns whether the batch is empty.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.writes.is_empty()
     }

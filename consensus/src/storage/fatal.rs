@@ -8,7 +8,6 @@ pub type FatalHandler = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// Returns the production handler, which aborts the process. After a failed fsync the on-disk state is unknown, so it
 /// is unsafe to continue.
-#[must_use]
 pub fn abort_on_fatal() -> FatalHandler {
     Arc::new(|sentence| {
         tracing::error!(sentence, "fatal storage error");

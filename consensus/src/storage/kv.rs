@@ -36,7 +36,6 @@ impl Table {
     pub const ALL: [Self; 6] = [Self::RaftLog, Self::RaftMeta, Self::State, Self::Blocks, Self::Registry, Self::Misc];
 
     /// Returns the table's stable on-disk name.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::RaftLog => "raft_log",
@@ -64,7 +63,6 @@ impl ScanLimit {
     pub const DEFAULT_BYTES: usize = 4 << 20;
 
     /// Returns a limit of `entries` entries and the default number of bytes.
-    #[must_use]
     pub const fn entries(entries: usize) -> Self {
         Self { entries, bytes: Self::DEFAULT_BYTES }
     }
@@ -75,24 +73,15 @@ impl ScanLimit {
 /// Writes become visible and durable in call order, so a crash always leaves a prefix of the writes.
 pub trait KvStore: Send + Sync + 'static {
     /// Returns the value of a key.
-    ///
-    /// # Errors
-    /// Returns [`StoreError`] if the store cannot be read.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
     /// Returns the values of several keys, in the order of the keys. Implementations may batch the reads.
-    ///
-    /// # Errors
-    /// Returns [`StoreError`] if the store cannot be read.
     fn get_many(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
         keys.iter().map(|key| self.get(table, key)).collect()
     }
 
     /// Returns the entries with `from <= key < to` in ascending order. If `to` is `None`, scans to the end of the
     /// table.
-    ///
-    /// # Errors
-    /// Returns [`StoreError`] if the store cannot be read.
     fn scan(&self, table: Table, from: &[u8], to: Option<&[u8]>, limit: ScanLimit)
     -> Result<Vec<KeyValue>, StoreError>;
 
@@ -101,15 +90,9 @@ pub trait KvStore: Send + Sync + 'static {
     fn frozen(&self, table: Table, look: &mut dyn FnMut(FrozenScan<'_>));
 
     /// Returns the entry with the greatest key in `from <= key < to`.
-    ///
-    /// # Errors
-    /// Returns [`StoreError`] if the store cannot be read.
     fn last(&self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Option<KeyValue>, StoreError>;
 
     /// Writes a batch atomically without syncing. The write survives a process crash, but not necessarily a power loss.
-    ///
-    /// # Errors
-    /// Returns [`StoreError`] if the batch was not written.
     fn write(&self, batch: &WriteBatch) -> Result<(), StoreError>;
 
     /// Writes a batch atomically and calls `done` once it is durable. The data can be read as soon as this returns.
@@ -122,9 +105,6 @@ pub trait KvStore: Send + Sync + 'static {
 
     /// Returns the entries whose key starts with `prefix` and is at least `from`. Pass the prefix as `from` to scan
     /// from the start.
-    ///
-    /// # Errors
-    /// Returns [`StoreError`] if the store cannot be read.
     fn scan_prefix(
         &self,
         table: Table,
@@ -139,7 +119,6 @@ pub trait KvStore: Send + Sync + 'static {
 
 /// Returns the smallest key that is greater than every key with this prefix, or `None` if all bytes of the prefix are
 /// 255.
-#[must_use]
 pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {

@@ -62,7 +62,6 @@ pub struct MemStore {
 
 impl MemDisk {
     /// Creates an empty disk.
-    #[must_use]
     pub fn new(mode: FlushMode) -> Self {
         Self {
             inner: Arc::new(Mutex::new(Disk {
@@ -80,7 +79,6 @@ impl MemDisk {
     }
 
     /// Opens a new handle. Handles opened before the last crash remain closed.
-    #[must_use]
     pub fn open(&self) -> MemStore {
         MemStore { disk: self.clone(), generation: self.lock().generation }
     }
@@ -115,13 +113,11 @@ impl MemDisk {
     }
 
     /// Returns the number of callbacks waiting for a flush.
-    #[must_use]
     pub fn pending(&self) -> usize {
         self.lock().pending.len()
     }
 
     /// Returns the number of unsynced bytes in the write-ahead log.
-    #[must_use]
     pub fn unsynced_bytes(&self) -> usize {
         self.lock().wal.len()
     }

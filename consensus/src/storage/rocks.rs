@@ -133,7 +133,6 @@ impl RocksStore {
     }
 
     /// Returns the approximate memory used by memtables and cached blocks, in bytes.
-    #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         let sum_of = |tables: &[Table], property: &str| {
             let families = tables.iter().filter_map(|table| self.table(*table).ok());

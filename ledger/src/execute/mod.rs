@@ -133,24 +133,17 @@ impl BlockError {
     ///
     /// Unreadable state and an unsupported protocol version are local faults. An invariant violation indicates a bug or
     /// corrupt state.
-    #[must_use]
     pub const fn is_deterministic(&self) -> bool {
         !matches!(self, Self::State(_) | Self::Broken(_) | Self::Outdated(_))
     }
 }
 
 /// Executes a block on its parent's state, verifying every signature.
-///
-/// # Errors
-/// Fails if the block is invalid or the state cannot be read.
 pub fn execute<S: StateRead>(state: &S, block: &Block) -> Result<Execution, BlockError> {
     execute_with(state, block, &Zip215)
 }
 
 /// Like [`execute`], but verifies signatures through `oracle`, which may cache results.
-///
-/// # Errors
-/// Fails if the block is invalid or the state cannot be read.
 pub fn execute_with(
     state: &dyn StateRead,
     block: &Block,
@@ -183,9 +176,6 @@ pub struct Applied {
 
 /// Validates and executes a block without computing the roots. This is the first half of [`execute_with`], for
 /// benchmarks and dry runs.
-///
-/// # Errors
-/// Fails if the block is invalid or the state cannot be read.
 pub fn apply(state: &dyn StateRead, block: &Block, oracle: &dyn SignatureOracle) -> Result<Applied, BlockError> {
     let mut working = WorkingState::open(state, block.header.height, block.header.time)?;
     upgrades::protocol(&working)?.check(NEWEST_VERSION)?;

@@ -37,9 +37,6 @@ const URGENT_VOTERS_MAX: u64 = MAX_TRANSACTIONS as u64;
 
 /// Checks whether the next block would accept a transaction at time `now`: chain, size, signatures, expiry, account,
 /// nonce, global freeze and fee. Returns `Ok(Err(..))` with the reason if it would not.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn check(
     state: &dyn StateRead,
     now: TimeMs,
@@ -56,9 +53,6 @@ pub fn check(
 /// [`SignedTransaction::policy`]. The state is not changed, and scheduled actions that are due are not run.
 ///
 /// A transaction that the mempool would refuse is reported as rejected without a fee.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn simulate(
     state: &dyn StateRead,
     now: TimeMs,
@@ -96,7 +90,6 @@ pub enum Urgency {
 
 impl Urgency {
     /// Returns the priority class of an operation, assuming that the operation is valid.
-    #[must_use]
     pub const fn claimed_by(op: &Operation) -> Self {
         match op {
             Operation::Freeze(_) | Operation::Thaw(_) => Self::Order,
@@ -144,9 +137,6 @@ impl ExemptNonces {
 /// Like [`check`], but checks a batch against one state snapshot and does not verify signatures (see
 /// [`invalid_signatures`]). A future nonce is accepted, because a client may send several transactions in a row. So is
 /// a frozen transaction that holds up an exempt one in the batch (see [`select`]). All other checks still apply.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn assess(
     state: &dyn StateRead,
     now: TimeMs,
@@ -190,9 +180,6 @@ fn assess_one(
 
 /// Determines a transaction's priority class. Only an operation that would succeed is urgent; otherwise invalid votes
 /// could jump the queue. This costs as much as executing the operation, so verify the signatures first.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn urgency(state: &dyn StateRead, now: TimeMs, signed: &SignedTransaction) -> Result<Urgency, StateError> {
     let tx = &signed.tx;
     let urgency = Urgency::claimed_by(&signed.tx.op);
@@ -217,7 +204,6 @@ pub fn urgency(state: &dyn StateRead, now: TimeMs, signed: &SignedTransaction) -
 
 /// Returns, for each transaction, the first key with an invalid signature. Verifies everything in one batch, and falls
 /// back to individual checks only if the batch fails.
-#[must_use]
 pub fn invalid_signatures(all: &[&SignedTransaction], oracle: &dyn SignatureOracle) -> Vec<Option<PublicKey>> {
     let items: Vec<_> = all.iter().flat_map(|signed| keyed(signed, signed.tx.signing_hash())).collect();
     if oracle.first_invalid(&items).is_none() {
@@ -234,7 +220,6 @@ pub fn invalid_signatures(all: &[&SignedTransaction], oracle: &dyn SignatureOrac
 ///
 /// This is cheaper than [`invalid_signatures`] when a signature is invalid, because it stops at the first. Use it when
 /// one sender is responsible for the whole batch.
-#[must_use]
 pub fn count_signed(all: &[&SignedTransaction], oracle: &dyn SignatureOracle) -> usize {
     let items: Vec<_> = all.iter().flat_map(|signed| keyed(signed, signed.tx.signing_hash())).collect();
     let Some(invalid) = oracle.first_invalid(&items) else { return all.len() };
@@ -257,9 +242,6 @@ fn keyed(signed: &SignedTransaction, message: Hash) -> impl Iterator<Item = (Pub
 ///
 /// During a global freeze, a frozen transaction waits, unless it holds up one of its sender's exempt transactions, such
 /// as the thaw. It is then selected, so that the ledger rejects it and uses up its nonce.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn select(
     state: &dyn StateRead,
     now: TimeMs,

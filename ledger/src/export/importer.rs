@@ -36,7 +36,6 @@ impl Importer {
     }
 
     /// Returns the tip from the header line, without verifying it.
-    #[must_use]
     pub const fn tip(&self) -> &Tip {
         &self.tip
     }

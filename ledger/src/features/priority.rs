@@ -31,7 +31,6 @@ const AGEING_MS: u64 = 50;
 /// region factor is 2.0 for a region in the access list, 1.5 for any other vulnerable region, and 1.0 otherwise. During
 /// an emergency, the product is multiplied by 5 for disaster response. Ageing is unbounded, which prevents starvation:
 /// a task that has waited an hour longer than another always runs first.
-#[must_use]
 pub fn priority_milli(standing: &SchedulingPriority) -> u64 {
     let factor = standing.purpose.factor_milli(standing.access);
     let region_halves: u64 = match (standing.access, standing.vulnerable) {

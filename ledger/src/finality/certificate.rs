@@ -107,7 +107,6 @@ impl Certificate {
     }
 
     /// Reconstructs a validator's vote from the certificate, so that its signature can be verified.
-    #[must_use]
     pub const fn vote_of(&self, validator: NodeId) -> Vote {
         Vote {
             phase: self.phase,
@@ -124,17 +123,11 @@ impl Certificate {
     }
 
     /// Checks the chain, the quorum and every signature against the epoch's validators.
-    ///
-    /// # Errors
-    /// Returns the first check that fails.
     pub fn verify(&self, validators: &ValidatorSet, context: &ChainContext) -> Result<(), CertificateError> {
         self.check_votes(validators, context, validators.quorum())
     }
 
     /// Like [`Self::verify`], but one vote is enough. Use it when the block is trusted by other means.
-    ///
-    /// # Errors
-    /// Returns the first check that fails.
     pub fn check_signatures(&self, validators: &ValidatorSet, context: &ChainContext) -> Result<(), CertificateError> {
         self.check_votes(validators, context, 1)
     }

@@ -19,7 +19,6 @@ pub struct Commitment {
 
 impl Commitment {
     /// Returns the commitment hash, which is included in votes.
-    #[must_use]
     pub fn hash(&self) -> Hash {
         Hash::derive("mesh30k commitment v1", &[&self.state_root.0, &self.outcomes_root.0, &self.blocks_root.0])
     }

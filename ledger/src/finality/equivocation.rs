@@ -39,14 +39,12 @@ pub struct SigningSlot {
 
 impl SigningSlot {
     /// Returns the signing slot of a vote.
-    #[must_use]
     pub const fn of_vote(vote: &Vote) -> Self {
         let Vote { validator, epoch, round, height, phase, .. } = *vote;
         Self { validator, epoch, round, height, part: SignedMessageKind::Vote(phase) }
     }
 
     /// Returns the signing slot of a header.
-    #[must_use]
     pub const fn of_header(header: &Header) -> Self {
         let Header { proposer, epoch, round, height, term, .. } = *header;
         Self { validator: proposer, epoch, round, height, part: SignedMessageKind::Header { term } }
@@ -65,7 +63,6 @@ pub enum Equivocation {
 
 impl Equivocation {
     /// Returns the signing slots of both messages. They are equal if the evidence is valid.
-    #[must_use]
     pub const fn places(&self) -> [SigningSlot; 2] {
         match self {
             Self::Votes { first, second } => [SigningSlot::of_vote(&first.vote), SigningSlot::of_vote(&second.vote)],
@@ -76,14 +73,12 @@ impl Equivocation {
     }
 
     /// Returns the signing slot of the first message.
-    #[must_use]
     pub const fn place(&self) -> SigningSlot {
         let [first, _] = self.places();
         first
     }
 
     /// Returns whether `key` signed both messages for this chain.
-    #[must_use]
     pub fn is_signed_by(&self, key: &PublicKey, context: &ChainContext) -> bool {
         match self {
             Self::Votes { first, second } => {

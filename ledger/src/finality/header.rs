@@ -39,13 +39,11 @@ pub struct Header {
 
 impl Header {
     /// Returns the block id.
-    #[must_use]
     pub fn id(&self) -> BlockId {
         Hash::derive("mesh30k block id v1", &[&encode(self)])
     }
 
     /// Returns the hash that the proposer signs.
-    #[must_use]
     pub fn signing_hash(&self, context: &ChainContext) -> Hash {
         signing_hash(Domain::Header, context, &encode(self))
     }
@@ -62,7 +60,6 @@ pub struct SignedHeader {
 
 impl SignedHeader {
     /// Returns whether `key` signed the header for this chain.
-    #[must_use]
     pub fn is_signed_by(&self, key: &PublicKey, context: &ChainContext) -> bool {
         verify(key, self.header.signing_hash(context).as_bytes(), &self.signature)
     }

@@ -28,37 +28,31 @@ pub struct ValidatorSet(pub Vec<Validator>);
 
 impl ValidatorSet {
     /// Returns the number of votes needed for a certificate: two thirds, rounded up.
-    #[must_use]
     pub fn quorum(&self) -> usize {
         self.0.len().saturating_mul(2).div_ceil(3)
     }
 
     /// Returns a node whose seat is not in `earlier` with the same key and account.
-    #[must_use]
     pub fn added_since(&self, earlier: &Self) -> Option<NodeId> {
         self.0.iter().find(|seat| !earlier.0.contains(seat)).map(|seat| seat.node)
     }
 
     /// Returns the number of validators.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
     /// Returns whether the set is empty.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Looks up a validator by node id.
-    #[must_use]
     pub fn get(&self, node: NodeId) -> Option<&Validator> {
         self.0.iter().find(|validator| validator.node == node)
     }
 
     /// Returns whether node ids are strictly ascending and keys are distinct, as the ledger requires.
-    #[must_use]
     pub fn is_well_formed(&self) -> bool {
         let ascending = self.0.iter().zip(self.0.iter().skip(1)).all(|(a, b)| a.node < b.node);
         let keys: std::collections::BTreeSet<_> = self.0.iter().map(|validator| validator.key).collect();
@@ -66,7 +60,6 @@ impl ValidatorSet {
     }
 
     /// Returns the hash that identifies the set in headers.
-    #[must_use]
     pub fn hash(&self) -> Hash {
         Hash::derive("mesh30k validator set v1", &[&encode(self)])
     }

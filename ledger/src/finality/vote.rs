@@ -97,13 +97,11 @@ pub struct Vote {
 
 impl Vote {
     /// Returns the hash that the validator signs.
-    #[must_use]
     pub fn signing_hash(&self) -> Hash {
         signing_hash(Domain::Vote, &self.context, &encode(self))
     }
 
     /// Signs the vote. The caller must record it in the sign log first.
-    #[must_use]
     pub fn sign(self, key: &SecretKey) -> SignedVote {
         SignedVote { vote: self, signature: key.sign(self.signing_hash().as_bytes()) }
     }
@@ -120,7 +118,6 @@ pub struct SignedVote {
 
 impl SignedVote {
     /// Returns whether `key` signed the vote.
-    #[must_use]
     pub fn is_signed_by(&self, key: &PublicKey) -> bool {
         verify(key, self.vote.signing_hash().as_bytes(), &self.signature)
     }

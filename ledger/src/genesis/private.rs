@@ -58,7 +58,6 @@ pub struct Founder {
 
 impl Genesis {
     /// Returns the genesis of a private mesh. Nothing costs money, and a vote lasts for at most a day.
-    #[must_use]
     pub fn private(chain: ChainId, time: TimeMs, founder: Founder, regions: Regions) -> Self {
         let Founder { name, account_key, validator_key, registration } = founder;
         let policy = KeyPolicy::single(account_key);
@@ -86,7 +85,6 @@ impl Genesis {
     }
 
     /// Returns whether this genesis creates a public network or a private mesh.
-    #[must_use]
     pub const fn kind(&self) -> NetworkKind {
         if self.founder.is_some() { NetworkKind::Private } else { NetworkKind::Public }
     }

@@ -8,25 +8,21 @@ impl Parameter {
     ///
     /// A parameter is constitutional if it affects voting, offices, the fees that voters pay, or payments from
     /// the treasury.
-    #[must_use]
     pub const fn track(self) -> Track {
         self.class().0
     }
 
     /// Returns the topic of a proposal that changes this parameter.
-    #[must_use]
     pub const fn topic(self) -> Topic {
         self.class().1
     }
 
     /// Returns whether a canary may try the parameter in some sectors. Safety and money parameters never qualify.
-    #[must_use]
     pub const fn is_tunable(self) -> bool {
         matches!(self, Self::HoldMarginMs | Self::ArrivalPpm)
     }
 
     /// Formats a value with the unit in the parameter's name, such as `3 d`, `100 FTNS` or `33.4 %`.
-    #[must_use]
     pub fn format_value(self, value: u64) -> String {
         let name = self.name();
         if name.ends_with("_ms") {

@@ -19,9 +19,6 @@ pub struct SectorCanary {
 }
 
 /// Lists the canaries that are not decided yet, oldest proposal first.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn running_canaries(state: State<'_>) -> Answer<Vec<CanaryRecord>> {
     let mut running: Vec<CanaryRecord> = list(state, CanaryRecord::RUNNING, &[], MAX_RUNNING_CANARIES)?;
     for record in &mut running {
@@ -31,9 +28,6 @@ pub fn running_canaries(state: State<'_>) -> Answer<Vec<CanaryRecord>> {
 }
 
 /// Returns a proposal's canary, running or decided, or `None` if it never started.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn canary(state: State<'_>, proposal: ProposalId) -> Answer<Option<CanaryRecord>> {
     match running_canaries(state)?.into_iter().find(|record| record.proposal == proposal) {
         Some(record) => Ok(Some(record)),
@@ -42,9 +36,6 @@ pub fn canary(state: State<'_>, proposal: ProposalId) -> Answer<Option<CanaryRec
 }
 
 /// Returns the canary of each sector that runs one. All other sectors use the mesh-wide parameters.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn sector_canaries(state: State<'_>) -> Answer<BTreeMap<SectorId, SectorCanary>> {
     let running: Vec<CanaryRecord> = list(state, CanaryRecord::RUNNING, &[], MAX_RUNNING_CANARIES)?;
     let mut sectors = BTreeMap::new();

@@ -163,7 +163,6 @@ pub struct FundCheck {
 
 impl FundCheck {
     /// Returns whether opening + in - out equals the balance on the ledger.
-    #[must_use]
     pub fn balances(&self) -> bool {
         let sum = |a: u64, b: u64| u128::from(a).saturating_add(u128::from(b));
         sum(self.opening_uftns, self.in_uftns) == sum(self.held_uftns, self.out_uftns)
@@ -180,7 +179,6 @@ pub struct CarbonReport {
 
 impl Use {
     /// Returns the totals for one paid part. Embodied carbon is zero if `hardware` is `None`.
-    #[must_use]
     pub fn of_part(release: &EscrowRelease, released: &PartReleased, hardware: Option<&Hardware>) -> Self {
         let report = &release.receipt.report;
         let price = &released.price;
@@ -281,13 +279,11 @@ impl Use {
     }
 
     /// Returns the baseline minus the footprint, in micrograms. It is negative if the work emitted more than its baseline.
-    #[must_use]
     pub fn avoided_ug(&self) -> i128 {
         i128::from(self.baseline_ug).saturating_sub(self.carbon_ug.into())
     }
 
     /// Returns whether requester payments equal the amounts paid to workers, funds and module owners.
-    #[must_use]
     pub fn balances(&self) -> bool {
         let sum = |parts: &[u64]| parts.iter().fold(0_u128, |sum, part| sum.saturating_add(u128::from(*part)));
         u128::from(self.total_uftns)
@@ -299,7 +295,6 @@ impl Use {
     ///
     /// It is (energy x grid intensity + embodied carbon) / number of parts. Contracted renewables do not reduce it. The
     /// embodied carbon comes from the hardware that hosts declare.
-    #[must_use]
     pub fn sci_ug_per_part(&self) -> Option<u64> {
         let sum = u128::from(self.location_ug).saturating_add(u128::from(self.embodied_ug));
         let parts = Some(u128::from(self.parts.saturating_sub(self.unmetered_parts))).filter(|parts| *parts > 0)?;
@@ -307,7 +302,6 @@ impl Use {
     }
 
     /// Returns the energy-weighted mean intensity, in milligrams of CO2e per kilowatt-hour.
-    #[must_use]
     pub fn mean_mg_per_kwh(&self) -> Option<u64> {
         let scaled = u128::from(self.location_ug).saturating_mul(3_600_000);
         u64::try_from(scaled.checked_div(u128::from(self.energy_mj))?).ok()
@@ -316,7 +310,6 @@ impl Use {
 
 impl CarbonReport {
     /// Returns an empty report that keeps separate rows for each task. Its size grows with the number of tasks.
-    #[must_use]
     pub fn per_task() -> Self {
         Self { is_per_task: true, ..Self::default() }
     }
@@ -395,7 +388,6 @@ impl CarbonReport {
     }
 
     /// Returns the climate awards.
-    #[must_use]
     pub const fn awards(&self) -> ClimateAwards {
         self.awards
     }
@@ -406,13 +398,11 @@ impl CarbonReport {
     }
 
     /// Returns the number of rows.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.uses.len()
     }
 
     /// Returns whether the report has no rows.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.uses.is_empty()
     }
@@ -425,7 +415,6 @@ impl CarbonReport {
     }
 
     /// Groups the rows by `key` and sums each group.
-    #[must_use]
     pub fn by<K: Ord>(&self, key: impl Fn(&UseKey) -> K) -> BTreeMap<K, Use> {
         let mut sums: BTreeMap<K, Use> = BTreeMap::new();
         for row in self.rows() {
@@ -435,7 +424,6 @@ impl CarbonReport {
     }
 
     /// Returns the sum of all rows.
-    #[must_use]
     pub fn total(&self) -> Use {
         let mut total = Use::default();
         for figures in self.uses.values() {
@@ -445,7 +433,6 @@ impl CarbonReport {
     }
 
     /// Reconciles the carbon pool with the ledger totals. The report must cover the whole chain.
-    #[must_use]
     pub fn carbon_pool(&self, opening: &GenesisPools, totals: &Totals) -> FundCheck {
         FundCheck {
             opening_uftns: opening.carbon_pool.0,

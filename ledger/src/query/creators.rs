@@ -21,9 +21,6 @@ pub struct CreatedRecord {
 
 /// Calls `each` with the records that a plain member can create in any number: escrows, locked payments,
 /// listings, purchases, proposals and votes. It reads one page at a time.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn visit_created_records(state: State<'_>, mut each: impl FnMut(CreatedRecord)) -> Answer<()> {
     let mut found = |creator: Option<AccountId>, key: &[u8], value: &[u8]| -> Answer<()> {
         if let Some(creator) = creator {
@@ -53,9 +50,6 @@ pub fn visit_created_records(state: State<'_>, mut each: impl FnMut(CreatedRecor
 
 /// Returns the accounts of all temporary members, present and former. Blocks may be committed meanwhile: a member that
 /// leaves is found among the departed, which are read last.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn temporary_accounts(state: State<'_>) -> Answer<BTreeSet<AccountId>> {
     let present = super::members(state)?.into_iter().filter(|member| member.is_temporary);
     let mut accounts: BTreeSet<AccountId> = present.map(|member| member.account).collect();

@@ -21,9 +21,6 @@ pub struct Dividends {
 }
 
 /// Returns an account's due and expected dividends.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn dividends(state: State<'_>, id: &AccountId) -> Answer<Dividends> {
     let account = account(state, id)?.unwrap_or_default();
     let globals = globals(state)?;
@@ -39,9 +36,6 @@ pub fn dividends(state: State<'_>, id: &AccountId) -> Answer<Dividends> {
 }
 
 /// Returns the remaining amount of an account's starter grant.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn grant(state: State<'_>, account: &AccountId) -> Answer<Uftns> {
     let record: Option<GrantRecord> = read(state, &GrantRecord::key(account))?;
     Ok(record.unwrap_or_default().left)

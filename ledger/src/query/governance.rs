@@ -19,17 +19,11 @@ use crate::working::WorkingState;
 const FINDINGS_MAX: usize = 4 * MAX_HOLDERS;
 
 /// Returns the limits that the genesis has fixed.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn constitution(state: State<'_>) -> Answer<Constitution> {
     read_or_corrupt(state, Constitution::KEY)
 }
 
 /// Returns up to `limit` proposals with an id below `before`, newest first.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn proposals(state: State<'_>, before: Option<ProposalId>, limit: usize) -> Answer<Vec<Proposal>> {
     let next = super::globals(state)?.counters.next_proposal;
     let ids = (1..before.unwrap_or(next).min(next).0).rev().take(limit);
@@ -37,9 +31,6 @@ pub fn proposals(state: State<'_>, before: Option<ProposalId>, limit: usize) -> 
 }
 
 /// Returns up to `limit` active, queued or canary proposals with an id above `after`, oldest first.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn unsettled_proposals(state: State<'_>, after: Option<ProposalId>, limit: usize) -> Answer<Vec<Proposal>> {
     let from = after.map(|id| Proposal::unsettled_key(id.next())).unwrap_or_default();
     let index: Vec<(ProposalId, Height)> = list(state, Proposal::UNSETTLED, &from, limit)?;
@@ -48,9 +39,6 @@ pub fn unsettled_proposals(state: State<'_>, after: Option<ProposalId>, limit: u
 
 /// Returns a proposal's tally, and whether it is complete. For an active proposal, this counts the votes as if voting
 /// ended now, and stops after about `max_records` voters and delegators.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn tally(state: State<'_>, proposal: &Proposal, max_records: usize) -> Answer<(Tally, bool)> {
     if proposal.status != ProposalStatus::Active {
         return Ok((proposal.tally, true));
@@ -62,27 +50,18 @@ pub fn tally(state: State<'_>, proposal: &Proposal, max_records: usize) -> Answe
 }
 
 /// Returns up to `limit` votes on a proposal, ordered by account id.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn votes(state: State<'_>, id: ProposalId, limit: usize) -> Answer<Vec<(AccountId, VoteRecord)>> {
     owned(state, &VoteRecord::keys_of(id), &[], limit)
 }
 
 /// Returns an account's own power on a proposal, without bonus: uFTNS on a public network, and 0 or 1 in a private mesh.
 /// The result is meaningful only while the proposal is active.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn voting_power(state: State<'_>, proposal: &Proposal, account: &AccountId) -> Answer<u64> {
     power::own(&WorkingState::after_tip(state)?, proposal, account)
 }
 
 /// Returns the voter that an account's power follows, and its choice. That is the account itself, or else the nearest of
 /// its delegates that has voted.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn effective_vote(
     state: State<'_>,
     proposal: &Proposal,
@@ -101,67 +80,43 @@ pub fn effective_vote(
 }
 
 /// Returns an account's delegate for each topic that it has delegated.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn delegations(state: State<'_>, account: &AccountId) -> Answer<BTreeMap<Topic, AccountId>> {
     let delegations: Option<Delegations> = read(state, &Delegations::key(account))?;
     Ok(delegations.unwrap_or_default().0)
 }
 
 /// Returns up to `limit` accounts that delegate a topic directly to `account`, ordered by id.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn delegators(state: State<'_>, account: &AccountId, topic: Topic, limit: usize) -> Answer<Vec<AccountId>> {
     let entries: Vec<(_, TimeMs)> = owned(state, &Delegations::delegators_of(topic, account), &[], limit)?;
     Ok(entries.into_iter().map(|(delegator, _)| delegator).collect())
 }
 
 /// Returns the findings on a proposal, ordered by reviewer.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn findings(state: State<'_>, id: ProposalId) -> Answer<Vec<(AccountId, Finding)>> {
     owned(state, &Finding::keys_of(id), &[], FINDINGS_MAX)
 }
 
 /// Returns the amount that ordinary proposals may still pay from the treasury in the current period.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn treasury_allowance(state: State<'_>) -> Answer<Uftns> {
     treasury::allowance(&WorkingState::after_tip(state)?)
 }
 
 /// Returns the deposit for a proposal that opens now.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn proposal_deposit(state: State<'_>) -> Answer<Uftns> {
     Ok(propose::deposit(super::parameters(state)?.get(Parameter::ProposalDeposit), &super::globals(state)?.totals))
 }
 
 /// Returns the latest term of each current or recent holder of a role, ordered by account id.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn terms(state: State<'_>, role: ElectedRole) -> Answer<Vec<(AccountId, TermRecord)>> {
     owned(state, &TermRecord::keys_of(role), &[], MAX_HOLDERS)
 }
 
 /// Returns the accounts that may act in a role now: their term is running, and they are not jailed.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn holders(state: State<'_>, role: ElectedRole) -> Answer<Vec<AccountId>> {
     WorkingState::after_tip(state)?.holders(role)
 }
 
 /// Returns a node's latest term as a validator. A private mesh has none.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn validator_term(state: State<'_>, node: NodeId) -> Answer<Option<TermRecord>> {
     read(state, &TermRecord::key(Office::Validator(node)))
 }

@@ -11,15 +11,11 @@ use crate::types::{AccountId, ElectedRole, Region, Zone};
 const PLACES_MAX: usize = 4_096;
 
 /// Returns the intensity that the ledger applies to a zone at the time of the tip.
-///
-/// # Errors
-/// Fails if the state cannot be read, as does every function in this module.
 pub fn intensity(state: State<'_>, zone: Zone) -> Answer<Intensity> {
     Intensity::select(zone, &regions(state)?, tip(state)?.time, |key| read(state, key))
 }
 
 /// Returns the grid in which the ledger places a node.
-#[allow(clippy::missing_errors_doc)]
 pub fn location(state: State<'_>, node: &NodeRecord) -> Answer<Location> {
     let country = account(state, &node.account)?.and_then(|account| account.attested_region());
     Ok(Location::of(node, zone(state, node.id)?, country))
@@ -27,7 +23,6 @@ pub fn location(state: State<'_>, node: &NodeRecord) -> Answer<Location> {
 
 /// Returns the country against which a requester's savings are computed: its attested country, or else in a private
 /// mesh the country of its node. `None` stands for the mean of all countries.
-#[allow(clippy::missing_errors_doc)]
 pub fn baseline_region(state: State<'_>, requester: &AccountId) -> Answer<Option<Region>> {
     let attested = account(state, requester)?.and_then(|account| account.attested_region());
     if attested.is_some() || !network_kind(state)?.trusts_reports() {
@@ -38,14 +33,12 @@ pub fn baseline_region(state: State<'_>, requester: &AccountId) -> Answer<Option
 }
 
 /// Returns the zones on which an oracle has ever reported, with their records.
-#[allow(clippy::missing_errors_doc)]
 pub fn reported_zones(state: State<'_>) -> Answer<Vec<(Zone, IntensityRecord)>> {
     let records = keyed::<16, _>(state, IntensityRecord::PREFIX, &[], PLACES_MAX)?;
     records.into_iter().map(|(name, record)| Ok((decode_record(&name, &name)?, record))).collect()
 }
 
 /// Returns a region's emergencies, counting only the unexpired signals of the current oracles.
-#[allow(clippy::missing_errors_doc)]
 pub fn emergency(state: State<'_>, region: Region) -> Answer<Option<EmergencyRecord>> {
     let stored: Option<EmergencyRecord> = read(state, &EmergencyRecord::key(region))?;
     let Some(mut record) = stored else { return Ok(None) };
@@ -54,7 +47,6 @@ pub fn emergency(state: State<'_>, region: Region) -> Answer<Option<EmergencyRec
 }
 
 /// Like [`emergency`], for every region that has a record. A record is empty if none of its signals counts.
-#[allow(clippy::missing_errors_doc)]
 pub fn emergencies(state: State<'_>) -> Answer<Vec<(Region, EmergencyRecord)>> {
     let oracles = holders(state, ElectedRole::Oracle)?;
     let now = tip(state)?.time;
@@ -67,7 +59,6 @@ pub fn emergencies(state: State<'_>) -> Answer<Vec<(Region, EmergencyRecord)>> {
 }
 
 /// Returns up to `limit` accounts that hold or have retired credits, ordered by account id.
-#[allow(clippy::missing_errors_doc)]
 pub fn credit_accounts(state: State<'_>, limit: usize) -> Answer<Vec<(AccountId, CreditRecord)>> {
     owned(state, CreditRecord::PREFIX, &[], limit)
 }

@@ -10,16 +10,12 @@ use crate::types::{AccountId, Hash};
 const PURCHASES_MAX: usize = 4_096;
 
 /// Returns up to `limit` listings ordered by id, starting at `from`. Closed listings are included.
-///
-/// # Errors
-/// Fails if the state cannot be read, as does every function in this module.
 pub fn listings(state: State<'_>, from: &Hash, limit: usize) -> Answer<Vec<(Hash, Listing)>> {
     named(state, Listing::PREFIX, &Listing::key(from), limit)
 }
 
 /// Returns up to `limit` open listings of models, each with a different title: those of all members in a private mesh,
 /// and those of `account` on a public network.
-#[allow(clippy::missing_errors_doc)]
 pub fn models(state: State<'_>, account: &AccountId, limit: usize) -> Answer<Vec<(Hash, Listing)>> {
     let namespace = model_name::namespace(network_kind(state)?, account);
     let mut models = Vec::new();
@@ -30,14 +26,12 @@ pub fn models(state: State<'_>, account: &AccountId, limit: usize) -> Answer<Vec
 }
 
 /// Returns up to `limit` of an account's purchases, each with its listing's id.
-#[allow(clippy::missing_errors_doc)]
 pub fn purchases(state: State<'_>, buyer: &AccountId, limit: usize) -> Answer<Vec<(Hash, Purchase)>> {
     named(state, &key(Purchase::PREFIX, &[&buyer.0]), &[], limit)
 }
 
 /// Returns the listing from which an account bought the program `module`. Its tasks should name that listing. If there
 /// are several, returns the one with the lowest royalty.
-#[allow(clippy::missing_errors_doc)]
 pub fn bought_program(state: State<'_>, buyer: &AccountId, module: &Hash) -> Answer<Option<Hash>> {
     let mut found = Vec::new();
     for (id, _) in purchases(state, buyer, PURCHASES_MAX)?.iter().filter(|(_, bought)| bought.deliver_to.is_some()) {
@@ -48,7 +42,6 @@ pub fn bought_program(state: State<'_>, buyer: &AccountId, module: &Hash) -> Ans
 }
 
 /// Returns up to `limit` awards ordered by id, starting at `from`.
-#[allow(clippy::missing_errors_doc)]
 pub fn awards(state: State<'_>, from: &Hash, limit: usize) -> Answer<Vec<(Hash, Award)>> {
     named(state, Award::PREFIX, &Award::key(from), limit)
 }

@@ -9,42 +9,27 @@ use crate::state::{decode_record, keyspace, read};
 use crate::types::{AccountId, Hash, NetworkKind, NodeId};
 
 /// Returns whether the network is public or a private mesh.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn network_kind(state: State<'_>) -> Answer<NetworkKind> {
     Ok(read(state, keyspace::KIND)?.unwrap_or_default())
 }
 
 /// Returns whether one party runs all validators: the operators of a private mesh, or the owner of a public network's
 /// only validator. Nobody then needs protection from a validator, so the ledger has to tolerate only crashes.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn one_party_runs_validators(state: State<'_>) -> Answer<bool> {
     Ok(network_kind(state)?.is_membership_closed() || super::validator_set(state)?.len() == 1)
 }
 
 /// Returns all members, ordered by node id. A public network has none.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn members(state: State<'_>) -> Answer<Vec<MemberRecord>> {
     list(state, MemberRecord::PREFIX, &[], MAX_MEMBERS)
 }
 
 /// Looks up a member.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn member(state: State<'_>, node: NodeId) -> Answer<Option<MemberRecord>> {
     read(state, &MemberRecord::key(node))
 }
 
 /// Returns the transport keys of the permanent members that were removed or are leaving.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn removed_members(state: State<'_>) -> Answer<Vec<Vec<u8>>> {
     let mut removed = Vec::new();
     for (key, value) in state.scan(index::REMOVED_TRANSPORT, &[], LIST_MAX)? {
@@ -60,9 +45,6 @@ pub fn removed_members(state: State<'_>) -> Answer<Vec<Vec<u8>>> {
 }
 
 /// Returns a hash of the records that decide who is, or can become, a member or an operator.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn membership_digest(state: State<'_>) -> Answer<Hash> {
     let mut parts = vec![encode(&network_kind(state)?), encode(&super::operators(state)?)];
     for prefix in [
@@ -87,17 +69,11 @@ pub fn membership_digest(state: State<'_>) -> Answer<Hash> {
 }
 
 /// Returns the work that a member has hosted and requested. It is zero on a public network.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn usage(state: State<'_>, account: &AccountId) -> Answer<Usage> {
     Ok(read(state, &Usage::key(account))?.unwrap_or_default())
 }
 
 /// Returns all stored invitations, ordered by key. Includes those that have expired or are used up.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn invitations(state: State<'_>) -> Answer<Vec<InvitationRecord>> {
     list(state, InvitationRecord::PREFIX, &[], MAX_INVITATIONS)
 }

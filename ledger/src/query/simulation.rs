@@ -24,9 +24,6 @@ pub struct Simulation {
 }
 
 /// Executes a change on a copy of the state. Returns `Ok(Err(..))` with the reason if it would fail.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn simulate_proposal(state: State<'_>, kind: &ProposalKind) -> Answer<Result<Simulation, Rejection>> {
     match simulate(&mut WorkingState::after_tip(state)?, kind) {
         Ok(simulation) => Ok(Ok(simulation)),

@@ -17,9 +17,6 @@ use crate::working::{ExecError, WorkingState};
 
 /// Returns the funds that are locked for tasks in the first `limit` escrows. Unlike the ledger's totals,
 /// this excludes starter grants and treasury streams.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn locked_for_work(state: State<'_>, limit: usize) -> Answer<Uftns> {
     let escrows = named::<Escrow>(state, &[keyspace::ESCROWS], &[keyspace::ESCROWS], limit)?;
     let open = escrows.iter().filter(|(_, escrow)| escrow.status == EscrowStatus::Open);
@@ -27,25 +24,16 @@ pub fn locked_for_work(state: State<'_>, limit: usize) -> Answer<Uftns> {
 }
 
 /// Returns a locked payment, or `None` if it was never made, has reached its host, or was refunded over a week ago.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn locked_payment(state: State<'_>, id: &Hash) -> Answer<Option<LockedPayment>> {
     read(state, &LockedPayment::key(id))
 }
 
 /// Returns the sum of the base prices that the ledger holds for a host's account.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn locked_earnings(state: State<'_>, worker: &AccountId) -> Answer<Uftns> {
     Ok(read(state, &LockedPayment::total_key(worker))?.unwrap_or(Uftns::ZERO))
 }
 
 /// Returns up to `limit` payments whose keys a host's account has not revealed yet, as `(id, hash lock)` pairs.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn unrevealed_payments(state: State<'_>, worker: &AccountId, limit: usize) -> Answer<Vec<(Hash, Hash)>> {
     let prefix = LockedPayment::locks_prefix(worker);
     named(state, &prefix, &prefix, limit)
@@ -55,9 +43,6 @@ pub fn unrevealed_payments(state: State<'_>, worker: &AccountId, limit: usize) -
 ///
 /// Declaring a purpose is free, so one that ranks above the default counts only if it is attested for the requester.
 /// There are two exceptions: a private mesh, and disaster response from a region with an emergency.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn purpose_counts(state: State<'_>, requester: &AccountId, purpose: Purpose) -> Answer<bool> {
     let now = tip(state)?.time;
     Ok(!(purpose.needs_attestation() && Defence::AttestedPurpose.is_on())
@@ -74,9 +59,6 @@ fn has_emergency(state: State<'_>, id: &AccountId) -> Answer<bool> {
 }
 
 /// Returns the inputs for the scheduling priority of a task that `requester` declared to have `purpose`.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn scheduling_priority(
     state: State<'_>,
     requester: &AccountId,
@@ -96,9 +78,6 @@ pub fn scheduling_priority(
 }
 
 /// Returns the required reserve per part for an escrow that names `listed`. `price` is the maximum price per part.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn needed_reserve(state: State<'_>, requester: &AccountId, price: Uftns, listed: Option<Hash>) -> Answer<Reserve> {
     let access = regions(state)?.has_access(account(state, requester)?.and_then(|account| account.attested_region()));
     let listing = listed.map(|id| listing(state, &id)).transpose()?.flatten();
@@ -109,9 +88,6 @@ pub fn needed_reserve(state: State<'_>, requester: &AccountId, price: Uftns, lis
 /// Returns the premium that `requester` did not pay on top of `price`, because its region is on the access list.
 ///
 /// The ledger does not record a waiver, so this uses the current rate and the current list.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn waived_premium(state: State<'_>, requester: &AccountId, price: &Price) -> Answer<Uftns> {
     if price.base.is_zero() || !price.premium.is_zero() {
         return Ok(Uftns::ZERO);
@@ -123,17 +99,11 @@ pub fn waived_premium(state: State<'_>, requester: &AccountId, price: &Price) ->
 
 /// Returns the stake that an account is certain to lose for a false receipt. Unbonding stake is slashed too, but is
 /// not counted here, because it may be released before the proof arrives.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn host_bond(state: State<'_>, id: &AccountId) -> Answer<Uftns> {
     Ok(bond(state, id)?.and_then(|record| record.bonded.get(&StakeRole::Host).copied()).unwrap_or_default())
 }
 
 /// Returns whether an account is jailed at the time of the last block.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn is_jailed(state: State<'_>, id: &AccountId) -> Answer<bool> {
     let Some(record) = jail(state, id)? else { return Ok(false) };
     Ok(record.is_in_force(tip(state)?.time))
@@ -141,9 +111,6 @@ pub fn is_jailed(state: State<'_>, id: &AccountId) -> Answer<bool> {
 
 /// Returns whether a host is liable for the receipt: the ledger holds its payment, or it is signed by the host's current
 /// key or by a retired key that is still slashable.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn is_slashable_receipt(state: State<'_>, receipt: &TaskReceipt) -> Answer<bool> {
     match false_receipt::signer(&WorkingState::after_tip(state)?, receipt) {
         Ok(_) => Ok(true),

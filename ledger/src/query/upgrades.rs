@@ -6,17 +6,11 @@ use crate::parameters::Parameter;
 use crate::state::read_or_corrupt;
 
 /// Returns the protocol version of the next block.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn protocol(state: State<'_>) -> Answer<ProtocolRecord> {
     read_or_corrupt(state, ProtocolRecord::KEY)
 }
 
 /// Returns the pending protocol upgrade, if any. It has passed a vote and is waiting for validators to signal support.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn pending_upgrade(state: State<'_>) -> Answer<Option<PendingUpgrade>> {
     Ok(protocol(state)?.pending(parameter(state, Parameter::ProtocolVersion)?, &validator_set(state)?))
 }

@@ -8,18 +8,12 @@ use crate::types::AccountId;
 use crate::working::{ExecError, WorkingState};
 
 /// Returns the requested changes of the validator set, if there are any.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn pending_seats(state: State<'_>) -> Answer<Option<PendingSeats>> {
     read(state, PendingSeats::KEY)
 }
 
 /// Returns whether the node with this account and validator key should send a
 /// [`SignalReady`](crate::operation::SignalReady).
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn awaits_readiness(state: State<'_>, account: &AccountId, key: &PublicKey) -> Answer<bool> {
     let Some(pending) = pending_seats(state)? else { return Ok(false) };
     match readiness::awaited_node(&WorkingState::after_tip(state)?, &pending, account, key) {

@@ -44,13 +44,11 @@ pub struct WeightHistoryEntry {
 
 impl Account {
     /// Returns the region if it is attested.
-    #[must_use]
     pub fn attested_region(&self) -> Option<Region> {
         self.region.filter(|_| self.region_attested)
     }
 
     /// Returns the voting weight: free balance plus stake.
-    #[must_use]
     pub const fn weight(&self) -> Uftns {
         Uftns(self.balance.0.saturating_add(self.stake.0))
     }
@@ -59,7 +57,6 @@ impl Account {
     ///
     /// `snapshot` must belong to an unsettled proposal. With more than 32 such snapshots, the result may be too low, but
     /// it is never too high.
-    #[must_use]
     pub fn lowest_weight_since(&self, snapshot: Height) -> Uftns {
         if self.weight_since <= snapshot {
             return self.weight();

@@ -19,13 +19,11 @@ pub struct Deadline {
 
 impl Globals {
     /// Sets a deadline at block time `now`.
-    #[must_use]
     pub fn deadline(&self, planned: TimeMs, now: TimeMs) -> Deadline {
         Deadline { planned, frozen_before_ms: self.frozen_ms_at(now) }
     }
 
     /// Returns when a deadline passes, counting all global freezes up to `now`.
-    #[must_use]
     pub fn time_of(&self, deadline: Deadline, now: TimeMs) -> TimeMs {
         deadline.planned.plus_ms(self.frozen_ms_at(now).saturating_sub(deadline.frozen_before_ms))
     }

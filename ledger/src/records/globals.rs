@@ -67,7 +67,6 @@ pub struct Counters {
 
 impl Globals {
     /// Returns the cumulative global freeze time up to `now`, including a current freeze.
-    #[must_use]
     pub fn frozen_ms_at(&self, now: TimeMs) -> u64 {
         self.frozen_ms.saturating_add(self.frozen_since.map_or(0, |since| now.since_ms(since)))
     }
@@ -75,13 +74,11 @@ impl Globals {
 
 impl Totals {
     /// Returns all voting power on a public network: balances plus stakes.
-    #[must_use]
     pub const fn voting_power(&self) -> Uftns {
         Uftns(self.balances.0.saturating_add(self.stakes.0))
     }
 
     /// Returns the sum of all categories.
-    #[must_use]
     pub fn held(&self) -> u128 {
         let set_aside = [self.escrows, self.deposits, self.dividends];
         let pools = [self.carbon_pool, self.treasury];
@@ -90,7 +87,6 @@ impl Totals {
     }
 
     /// Returns whether the sum equals minted minus burned.
-    #[must_use]
     pub fn is_conserved(&self) -> bool {
         u128::from(self.minted.0).checked_sub(u128::from(self.burned.0)) == Some(self.held())
     }

@@ -37,13 +37,11 @@ pub struct TableSource {
 
 impl Regions {
     /// Returns whether an account with this attested region pays no premium.
-    #[must_use]
     pub fn has_access(&self, attested: Option<Region>) -> bool {
         attested.is_some_and(|region| self.access_list.contains(&region))
     }
 
     /// Returns a region's grid intensity from the table, or the default.
-    #[must_use]
     pub fn intensity_mg_per_kwh(&self, region: Region) -> u64 {
         self.intensities_mg_per_kwh.get(&region).copied().unwrap_or(self.default_intensity_mg_per_kwh)
     }

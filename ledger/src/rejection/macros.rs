@@ -63,13 +63,11 @@ macro_rules! rejections {
 
         impl Rejection {
             /// Returns the stable, machine-readable error code, such as `nonce_ahead`. [`codes`] lists all of them.
-            #[must_use]
             pub const fn code(&self) -> &'static str {
                 match self { $($(Self::$variant { .. } => $code,)+)+ }
             }
 
             /// Returns the consequence for the block and for the sender's account.
-            #[must_use]
             pub const fn severity(&self) -> Severity {
                 match self { $($(Self::$variant { .. })|+ => Severity::$severity,)+ }
             }

@@ -152,7 +152,6 @@ pub(super) fn storage_key(domain: u8, depth: u16, path: &Hash) -> Vec<u8> {
 
 /// Returns whether a key belongs to a tree page. Pages are derived from the buckets and need not be stored; see
 /// [`super::rebuild_pages`].
-#[must_use]
 pub fn is_page(key: &[u8]) -> bool {
     key.first() == Some(&TREE)
 }

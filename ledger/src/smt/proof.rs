@@ -45,9 +45,6 @@ pub enum ProofError {
 }
 
 /// Builds a proof of a key's value or absence in this state.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn prove(state: &dyn StateRead, key: &[u8]) -> Result<StateProof, StateError> {
     let domains: Vec<DomainRoot> = read_or_corrupt(state, keyspace::DOMAIN_ROOTS)?;
     let root = domains.iter().find(|root| key.first() == Some(&root.domain)).copied();
@@ -97,9 +94,6 @@ fn prove_in(mut leaves: &[Leaf], depth: u16, path: &Hash, proof: &mut StateProof
 
 impl StateProof {
     /// Verifies that `key` has exactly `value` under `state_root`, or is absent if `value` is `None`.
-    ///
-    /// # Errors
-    /// Returns the first check that fails.
     pub fn verify(&self, state_root: &Hash, key: &[u8], value: Option<&[u8]>) -> Result<(), ProofError> {
         let domain = key.first().ok_or(ProofError::NoDomain)?;
         let mut named = self.domains.iter().filter(|root| root.domain == *domain);

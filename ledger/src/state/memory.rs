@@ -108,7 +108,6 @@ impl Record {
 
 impl MemoryState {
     /// Creates an empty state.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }

@@ -50,16 +50,10 @@ pub enum StateError {
 /// Read access to a ledger state.
 pub trait StateRead {
     /// Returns the value of a key.
-    ///
-    /// # Errors
-    /// Fails if the storage fails.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError>;
 
     /// Like [`StateRead::get`], but passes the value to `see` without copying it. `see` is not called if the key is
     /// absent, and must not access the state.
-    ///
-    /// # Errors
-    /// Fails if the storage fails.
     fn view(&self, key: &[u8], see: &mut dyn FnMut(&[u8])) -> Result<(), StateError> {
         if let Some(value) = self.get(key)? {
             see(&value);
@@ -69,9 +63,6 @@ pub trait StateRead {
 
     /// Like [`StateRead::view`] for many keys, for stores that read faster in batches. Calls `see` with each present
     /// key's index and value, in any order. Sorted keys perform best.
-    ///
-    /// # Errors
-    /// Fails if the storage fails.
     fn view_many(&self, keys: &[&[u8]], see: &mut dyn FnMut(usize, &[u8])) -> Result<(), StateError> {
         for (place, key) in keys.iter().enumerate() {
             self.view(key, &mut |value| see(place, value))?;
@@ -81,9 +72,6 @@ pub trait StateRead {
 
     /// Returns up to `limit` entries in key order whose keys start with `prefix` and are not less than `from`. `from`
     /// is a full key, or empty to start at the first.
-    ///
-    /// # Errors
-    /// Fails if the storage fails.
     fn scan(&self, prefix: &[u8], from: &[u8], limit: usize) -> Result<Vec<Entry>, StateError>;
 }
 

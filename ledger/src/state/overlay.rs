@@ -15,7 +15,6 @@ pub struct Overlay<S> {
 
 impl<S: StateRead> Overlay<S> {
     /// Creates an overlay with no layers.
-    #[must_use]
     pub const fn new(base: S) -> Self {
         Self { base, layers: VecDeque::new() }
     }
@@ -36,7 +35,6 @@ impl<S: StateRead> Overlay<S> {
     }
 
     /// Returns the number of layers.
-    #[must_use]
     pub fn depth(&self) -> usize {
         self.layers.len()
     }

@@ -59,7 +59,6 @@ pub enum AddressError {
 
 impl AccountId {
     /// Creates an id from the first 20 bytes of a hash.
-    #[must_use]
     pub fn from_hash(hash: &Hash) -> Self {
         let mut bytes = [0; 20];
         for (to, from) in bytes.iter_mut().zip(hash.0) {

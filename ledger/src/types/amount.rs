@@ -50,7 +50,6 @@ impl Uftns {
     const PLACES: u8 = 6;
 
     /// Creates an amount from whole FTNS, saturating on overflow.
-    #[must_use]
     pub const fn ftns(whole: u64) -> Self {
         Self(whole.saturating_mul(Self::PER_FTNS))
     }
@@ -95,19 +94,16 @@ impl Uftns {
     }
 
     /// Returns `ppm` millionths of the amount, rounded down and saturating.
-    #[must_use]
     pub fn share(self, ppm: u64) -> Self {
         Self(u64::try_from(u128::from(self.0).saturating_mul(ppm.into()).div_euclid(1_000_000)).unwrap_or(u64::MAX))
     }
 
     /// Like [`Uftns::share`], but rounds up.
-    #[must_use]
     pub fn share_rounded_up(self, ppm: u64) -> Self {
         Self(u64::try_from(u128::from(self.0).saturating_mul(ppm.into()).div_ceil(1_000_000)).unwrap_or(u64::MAX))
     }
 
     /// Returns whether the amount is zero.
-    #[must_use]
     pub const fn is_zero(self) -> bool {
         self.0 == 0
     }

@@ -68,7 +68,6 @@ impl Capabilities {
     }
 
     /// Returns whether this set includes all of `other`.
-    #[must_use]
     pub const fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }
@@ -92,7 +91,6 @@ impl Capabilities {
     }
 
     /// Looks up a capability by name.
-    #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::NAMES.into_iter().find(|(_, known)| *known == name).map(|(bit, _)| bit)
     }

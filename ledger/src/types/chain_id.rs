@@ -26,7 +26,6 @@ impl ChainId {
 
     /// Returns whether the chain calls itself a test network, as `harbour-testnet` does. One party may run such a
     /// network. No rule of the ledger depends on this.
-    #[must_use]
     pub fn is_test_network(&self) -> bool {
         self.as_str().rsplit('-').next() == Some(Self::TEST_WORD)
     }
@@ -50,7 +49,6 @@ impl ChainId {
     }
 
     /// Returns the name.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         let bytes = self.bytes.get(..usize::from(self.length)).unwrap_or_default();
         std::str::from_utf8(bytes).unwrap_or_default()

@@ -29,7 +29,6 @@ impl AgentClass {
     pub const ALL: [Self; 6] = [Self::A, Self::B, Self::C, Self::D, Self::E, Self::F];
 
     /// Returns the class letter.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::A => "A",

@@ -27,7 +27,6 @@ impl Hardware {
     ///
     /// The result is the hardware's total embodied carbon x (run time / lifespan) / number of concurrent tasks. This is
     /// the term M of the SCI specification (Green Software Foundation, ISO/IEC 21031).
-    #[must_use]
     pub fn embodied_ug(&self, wall_us: u64) -> u64 {
         let embodied_ug = u128::from(self.embodied_g).saturating_mul(1_000_000);
         let slots_us = u128::from(self.lifespan_h).saturating_mul(3_600_000_000).saturating_mul(u128::from(self.slots));

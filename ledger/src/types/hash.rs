@@ -53,13 +53,11 @@ impl Hash {
     pub const ZERO: Self = Self([0; 32]);
 
     /// Returns the plain BLAKE3 hash, for content-addressed data such as modules and task inputs.
-    #[must_use]
     pub fn of(content: &[u8]) -> Self {
         Self(*blake3::hash(content).as_bytes())
     }
 
     /// Hashes the concatenated parts with domain separation, so that a hash for one purpose is never valid for another.
-    #[must_use]
     pub fn derive(context: &str, parts: &[&[u8]]) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key(context);
         for part in parts {
@@ -69,13 +67,11 @@ impl Hash {
     }
 
     /// Returns the raw bytes.
-    #[must_use]
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
     /// Returns the first eight hexadecimal digits, for display.
-    #[must_use]
     pub fn short(&self) -> String {
         let mut text = hex::encode(self.0);
         text.truncate(8);

@@ -20,7 +20,6 @@ pub struct MemberNameError(pub String);
 
 impl MemberName {
     /// Returns the name.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or_default().trim_end_matches('\0')
     }
@@ -32,7 +31,6 @@ impl MemberName {
     }
 
     /// Derives a name from the first label of a host name. For example, `Ana's MacBook.local` gives `ana-s-macbook`.
-    #[must_use]
     pub fn from_hostname(hostname: &str) -> Self {
         let label = hostname.split('.').next().unwrap_or_default().to_ascii_lowercase();
         let mut words: Vec<&str> =

@@ -27,25 +27,21 @@ pub enum NetworkKind {
 impl NetworkKind {
     /// Returns whether a machine needs an invitation to join. Each member then has a name and one vote, all members
     /// connect to each other, and nobody can add identities at will.
-    #[must_use]
     pub const fn is_membership_closed(self) -> bool {
         matches!(self, Self::Private)
     }
 
     /// Returns whether work for another node, and space on the ledger, cost FTNS by default.
-    #[must_use]
     pub const fn is_work_paid(self) -> bool {
         matches!(self, Self::Public)
     }
 
     /// Returns whether a node's own reports, such as results, addresses and regions, count without verification.
-    #[must_use]
     pub const fn trusts_reports(self) -> bool {
         matches!(self, Self::Private)
     }
 
     /// Formats a voting weight, which counts uFTNS on a public network and votes in a private mesh.
-    #[must_use]
     pub fn format_weight(self, weight: u64) -> String {
         match (self, weight) {
             (Self::Public, _) => Uftns(weight).to_string(),

@@ -46,7 +46,6 @@ impl Purpose {
 
     /// Returns whether the purpose can rank above the default. Such a purpose raises a task's priority only after
     /// reviewers have attested it for the requester.
-    #[must_use]
     pub const fn needs_attestation(self) -> bool {
         self.factor_milli(true) > Self::GeneralResearch.factor_milli(true)
     }

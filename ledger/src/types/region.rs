@@ -41,9 +41,6 @@ impl Region {
     pub const UNKNOWN: Self = Self(*b"ZZ");
 
     /// Validates a two-letter upper-case country code.
-    ///
-    /// # Errors
-    /// Fails if the code is unknown.
     pub fn new(letters: [u8; 2]) -> Result<Self, RegionError> {
         let (countries, _) = COUNTRIES.as_bytes().as_chunks::<3>();
         match countries.binary_search_by_key(&letters, |[first, second, _]| [*first, *second]) {
@@ -53,7 +50,6 @@ impl Region {
     }
 
     /// Returns the country code.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or_default()
     }

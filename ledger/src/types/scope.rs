@@ -26,7 +26,6 @@ pub struct ScopeError(pub String);
 
 impl Scope {
     /// Returns whether the scope includes this agent in this cluster.
-    #[must_use]
     pub fn covers(&self, agent: AgentId, cluster: ClusterId) -> bool {
         match self {
             Self::Global => true,

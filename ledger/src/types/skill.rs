@@ -46,13 +46,11 @@ impl Skill {
     pub const ALL: [Self; 3] = [Self::Run, Self::Infer, Self::Review];
 
     /// Returns the skill of an agent with these capabilities, or `None` if it is not an attached agent.
-    #[must_use]
     pub fn of(capabilities: Capabilities) -> Option<Self> {
         Self::ALL.into_iter().find(|skill| capabilities.contains(skill.capabilities()))
     }
 
     /// Returns the capability required by an escrow for this skill.
-    #[must_use]
     pub const fn capability(self) -> Capabilities {
         match self {
             Self::Run => Capabilities::RUN,
@@ -62,12 +60,10 @@ impl Skill {
     }
 
     /// Returns the capabilities to register for an agent with this skill.
-    #[must_use]
     pub const fn capabilities(self) -> Capabilities {
         self.capability().union(Capabilities::ATTACHED)
     }
 
-    #[must_use]
     pub const fn class(self) -> AgentClass {
         match self {
             Self::Run => AgentClass::C,
@@ -78,13 +74,11 @@ impl Skill {
 
     /// Returns a placeholder module hash for this skill. Escrows and receipts use it instead of the hash of a
     /// WebAssembly module.
-    #[must_use]
     pub fn module(self) -> Hash {
         Hash::derive("mesh30k skill v1", &[self.word().as_bytes()])
     }
 
     /// Returns the pricing unit as display text.
-    #[must_use]
     pub const fn unit(self) -> &'static str {
         match self {
             Self::Infer => "1,000 tokens",
@@ -93,7 +87,6 @@ impl Skill {
     }
 
     /// Returns the prior estimate of the processing time, used until an agent has completed some work.
-    #[must_use]
     pub const fn prior_work_us(self) -> u64 {
         match self {
             Self::Run => 1_000_000,

@@ -41,13 +41,11 @@ impl TimeMs {
     }
 
     /// Returns the milliseconds since `earlier`, or 0 if `earlier` is later.
-    #[must_use]
     pub const fn since_ms(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 
     /// Returns the date in UTC, such as `2026-12-01`.
-    #[must_use]
     pub fn date(self) -> String {
         self.utc().date().to_string()
     }

@@ -9,7 +9,6 @@ use std::fmt::Write as _;
 /// Escapes characters that can control a terminal, or hide or reorder text. This prevents spoofing, for example in
 /// proposal titles. Line breaks are escaped too. The escapes use JSON syntax (`\u001b`), so escaped JSON stays valid
 /// and equivalent.
-#[must_use]
 pub fn visible(text: &str) -> Cow<'_, str> {
     if !text.contains(is_unprintable) {
         return Cow::Borrowed(text);
@@ -30,14 +29,12 @@ pub fn visible(text: &str) -> Cow<'_, str> {
 
 /// Replaces each character that [`visible`] would escape with a space. The text never grows, so this suits a line that
 /// is stored or sent under a size limit.
-#[must_use]
 pub fn plain_line(text: &str) -> String {
     text.replace(is_unprintable, " ")
 }
 
 /// Matches control characters, line breaks, bidirectional marks and zero-width characters. Joiners are allowed, because
 /// several scripts need them.
-#[must_use]
 pub fn is_unprintable(letter: char) -> bool {
     letter.is_control()
         || matches!(letter, '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}')

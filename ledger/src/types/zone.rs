@@ -20,13 +20,11 @@ pub struct ZoneError(pub String);
 
 impl Zone {
     /// Returns the zone's name.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or_default().trim_end_matches('\0')
     }
 
     /// Returns the zone's country, or [`Region::UNKNOWN`] if its first two letters are not a country code.
-    #[must_use]
     pub fn country(self) -> Region {
         let [first, second, ..] = self.0;
         Region::new([first, second]).unwrap_or(Region::UNKNOWN)

@@ -23,7 +23,6 @@ pub const DEFINITION_BYTES_MAX: u64 = 64 << 10;
 pub const EVENTS_PER_HOUR_DEFAULT: u32 = 3_600;
 
 /// Returns the path of a saved agent's definition.
-#[must_use]
 pub fn definition_file(data_dir: &Path, name: AgentName) -> PathBuf {
     data_dir.join(SAVED_AGENTS_DIR).join(format!("{name}.toml"))
 }
@@ -79,13 +78,11 @@ pub struct Declaration {
 
 impl Declaration {
     /// Returns the most events that the agent accepts in an hour, or `None` if it does not subscribe.
-    #[must_use]
     pub fn event_rate_limit(&self) -> Option<u32> {
         self.on_event.then(|| self.events_per_hour.unwrap_or(EVENTS_PER_HOUR_DEFAULT))
     }
 
     /// Returns whether the agent takes tasks and questions. Only then does it have state and a checkpoint.
-    #[must_use]
     pub const fn takes_calls(&self) -> bool {
         self.slots > 0
     }
@@ -191,13 +188,11 @@ pub struct ContextRow {
 
 impl AttachedRow {
     /// Returns whether the agent takes tasks and questions.
-    #[must_use]
     pub const fn takes_calls(&self) -> bool {
         self.slots > 0
     }
 
     /// Returns `name@account`, which no other owner can use.
-    #[must_use]
     pub fn full_name(&self) -> String {
         format!("{}@{}", self.name, self.owner)
     }

@@ -172,7 +172,6 @@ pub struct BudgetAnswer {
 
 impl Content {
     /// Returns text if `bytes` are UTF-8 and take at most 3 MiB in JSON, and Base64 otherwise.
-    #[must_use]
     pub fn new(bytes: Vec<u8>) -> Self {
         let (text, encoded) = payload::to_fields(bytes);
         match text {
@@ -182,9 +181,6 @@ impl Content {
     }
 
     /// Returns the bytes.
-    ///
-    /// # Errors
-    /// Fails if the Base64 is invalid.
     pub fn into_bytes(self) -> Result<Vec<u8>, PayloadError> {
         match self {
             Self::Text(text) => Ok(text.into_bytes()),

@@ -34,7 +34,6 @@ pub struct ConflictChain {
 }
 
 impl ConflictRow {
-    #[must_use]
     pub const fn id(&self) -> ConflictId {
         ConflictId { sector: self.sector, number: self.case.number }
     }

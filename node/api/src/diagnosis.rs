@@ -127,7 +127,6 @@ pub enum FindingKind {
 
 impl Severity {
     /// Creates a finding with this severity.
-    #[must_use]
     pub fn of(self, kind: FindingKind, cause: impl Into<String>) -> Finding {
         Finding {
             kind,
@@ -141,7 +140,6 @@ impl Severity {
     }
 
     /// Creates a finding from an error message, which by convention has the form `cause; remedy`.
-    #[must_use]
     pub fn of_error(self, kind: FindingKind, error: impl fmt::Display) -> Finding {
         let message = error.to_string();
         match message.rsplit_once("; ") {
@@ -172,7 +170,6 @@ impl Finding {
     }
 
     /// Returns the cause, followed by the facts.
-    #[must_use]
     pub fn description(&self) -> String {
         self.facts.iter().fold(self.cause.clone(), |text, fact| format!("{text} {fact}"))
     }

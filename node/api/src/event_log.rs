@@ -21,7 +21,6 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Failure => "failure",

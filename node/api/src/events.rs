@@ -264,7 +264,6 @@ pub enum EventFailure {
 
 impl EventReport {
     /// Returns whether this is an action that has ended, other than at the user's request.
-    #[must_use]
     pub fn is_ended_action(&self) -> bool {
         self.is_action && (self.state == "complete" || self.prepared_at_cancel.is_some())
     }
@@ -315,13 +314,11 @@ pub struct EventAgentRow {
 
 impl EventAgentRow {
     /// Returns whether the agent reported its start.
-    #[must_use]
     pub fn has_acted(&self) -> bool {
         self.stage >= Stage::Started
     }
 
     /// Returns whether the agent started within [`ON_TIME_US`] of T.
-    #[must_use]
     pub fn is_on_time(&self) -> bool {
         self.has_acted() && self.start_error_us.is_some_and(|us| us.saturating_abs() <= ON_TIME_US)
     }
@@ -360,7 +357,6 @@ pub enum Until {
 
 impl Until {
     /// Returns the value of the `until` query parameter.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Decided => "decided",
@@ -369,7 +365,6 @@ impl Until {
     }
 
     /// Returns whether the event has reached this state. A cancelled event does so with its summary.
-    #[must_use]
     pub fn is_reached(self, report: &EventReport) -> bool {
         report.has_summary || report.state == self.name()
     }

@@ -23,7 +23,6 @@ pub struct FreezeRow {
 
 impl FreezeRow {
     /// Returns the CLI command that ends the freeze. Operators can thaw only their own freeze; others take a vote.
-    #[must_use]
     pub fn thaw_command(&self) -> String {
         match self.by {
             Freezer::Operators => format!("mesh30k thaw --scope {} --reason WHY", self.scope),

@@ -22,7 +22,6 @@ impl OperatorCommand for HealCommand {
 }
 
 /// Returns true if healing `target` may close the circuit breaker of scope `breaker`.
-#[must_use]
 pub fn is_within(breaker: Scope, target: Scope) -> bool {
     match (breaker, target) {
         (_, Scope::Global) => true,
@@ -88,7 +87,6 @@ pub enum HealOutcome {
 
 impl HealStep {
     /// Creates a step.
-    #[must_use]
     pub fn new(
         action: HealAction,
         subject: impl fmt::Display,
@@ -101,7 +99,6 @@ impl HealStep {
 
 impl HealReport {
     /// Returns the number of steps with the given outcome.
-    #[must_use]
     pub fn count(&self, outcome: HealOutcome) -> usize {
         self.steps.iter().filter(|step| step.outcome == outcome).count()
     }

@@ -126,7 +126,6 @@ impl Cell {
     /// `.` means never reported, `!` offline, `?` quarantined, `*` frozen, and `-` active but not measured yet. `A` to
     /// `P` are active and `a` to `p` degraded. The letter encodes latency on a log scale: `A` is below 1 ms, `B` below
     /// 2 ms, `C` below 4 ms, and so on.
-    #[must_use]
     pub fn letter(self) -> char {
         let level = |z_us: u64| {
             let octaves = (z_us / 1_000).checked_ilog2().map_or(0, |octave| octave.saturating_add(1));

@@ -16,7 +16,6 @@ pub const ROWS_MAX: usize = 500;
 pub const NAMED_PROGRAM: &str = "Format: public directory with a WASI module";
 
 /// Returns the name by which users can run a listed program, if it has one. Such a run pays no royalty.
-#[must_use]
 pub fn program_name(Listing { item, terms, .. }: &Listing) -> Option<AgentName> {
     let is_named = matches!(item, Item::Program(_)) && terms.royalty_ppm == 0 && terms.about.starts_with(NAMED_PROGRAM);
     terms.title.parse().ok().filter(|_| is_named)

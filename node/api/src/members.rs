@@ -55,7 +55,6 @@ pub struct MemberRow {
 }
 
 /// Describes the outage if too few validators are online to make blocks. The text has the form `problem; advice`.
-#[must_use]
 pub fn ledger_outage(members: &[MemberRow]) -> Option<String> {
     let (online, offline): (Vec<_>, Vec<_>) =
         members.iter().filter(|member| member.is_validator).partition(|member| member.is_online);

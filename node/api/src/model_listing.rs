@@ -37,7 +37,6 @@ pub struct ModelListing {
 
 impl ModelListing {
     /// Reads the listing `id`. Returns `None` if it is closed, or offers something other than a GGUF model.
-    #[must_use]
     pub fn of(id: Hash, record: &Listing) -> Option<Self> {
         let Item::Model(content) = record.item else { return None };
         let about = record.terms.about.strip_prefix(FORMAT).filter(|_| record.is_open)?;
@@ -69,9 +68,6 @@ pub enum InvalidName {
 }
 
 /// Checks a model's name. llama.cpp splits a name at commas, and `@` introduces an owner.
-///
-/// # Errors
-/// Returns the rule that the name breaks.
 pub fn valid_name(name: &str) -> Result<String, InvalidName> {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.:/+".contains(letter);
     let is_valid = name.starts_with(|first: char| first.is_ascii_alphanumeric())

@@ -23,7 +23,6 @@ pub struct NodeRow {
 
 impl NodeRow {
     /// Returns the node's reachability as display text.
-    #[must_use]
     pub const fn reach(&self) -> &'static str {
         match (&self.version, self.is_reachable) {
             (None, _) => "no answer",

@@ -42,7 +42,6 @@ pub struct PersonRow {
 
 impl PoolUsage {
     /// Adds the sums to the rows.
-    #[must_use]
     pub fn new(machines: Vec<MachineRow>, people: Vec<PersonRow>) -> Self {
         let answers = || machines.iter().filter_map(|machine| machine.usage.as_ref());
         let total = answers().map(|usage| usage.total).fold(Capacity::default(), Capacity::saturating_add);

@@ -3,7 +3,6 @@
 /// Formats parts per million as a percentage with two decimal places.
 ///
 /// Only 0 is `0.00 %`, and only a million is `100.00 %`: it rounds down, and a tiny share is `< 0.01 %`.
-#[must_use]
 pub fn percent(ppm: impl Into<u64>) -> String {
     let ppm: u64 = ppm.into();
     match ppm {

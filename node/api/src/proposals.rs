@@ -20,7 +20,6 @@ pub const VOTERS_MAX: usize = 8;
 pub const VOTES_MAX: usize = 20_000;
 
 /// Describes the majority that a track requires.
-#[must_use]
 pub const fn threshold(track: Track) -> &'static str {
     match track {
         Track::Ordinary | Track::Emergency => "more yes than no",
@@ -29,7 +28,6 @@ pub const fn threshold(track: Track) -> &'static str {
 }
 
 /// Returns the word for a status that the CLI and the dashboard show.
-#[must_use]
 pub const fn status_word(status: ProposalStatus) -> &'static str {
     match status {
         ProposalStatus::Active => "open",
@@ -45,7 +43,6 @@ pub const fn status_word(status: ProposalStatus) -> &'static str {
 }
 
 /// Formats accounts as the value of a `voters` parameter.
-#[must_use]
 pub fn voter_list(accounts: &[AccountId]) -> String {
     accounts.iter().map(AccountId::to_string).collect::<Vec<_>>().join(",")
 }
@@ -127,7 +124,6 @@ pub struct ProposalRow {
 
 impl ProposalRow {
     /// Formats an amount of voting power in this proposal's unit.
-    #[must_use]
     pub fn format_power(&self, power: u64) -> String {
         if self.has_equal_votes { NetworkKind::Private } else { NetworkKind::Public }.format_weight(power)
     }

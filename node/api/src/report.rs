@@ -85,13 +85,11 @@ impl SliSet {
     }
 
     /// Returns whether a coordinator was replaced or restarted. Actions during its outage are not counted.
-    #[must_use]
     pub fn has_coordinator_outage(&self) -> bool {
         self.rows.iter().any(|row| row.sli == Sli::SectorRecovery && row.samples > 0)
     }
 
     /// Returns display lines: the number of targets met, then one line per missed target.
-    #[must_use]
     pub fn sentences(&self) -> Vec<String> {
         let counted = self.rows.iter().filter(|row| row.met.is_some()).count();
         let gap = match (self.unresponsive.is_empty(), self.has_coordinator_outage()) {
@@ -113,7 +111,6 @@ impl SliSet {
 
 impl SliRow {
     /// Computes an SLI from `counts` and compares it with its target.
-    #[must_use]
     pub fn new(sli: Sli, counts: &Counts) -> Self {
         let label = match sli {
             Sli::Quorum => "quorum reached",
@@ -136,7 +133,6 @@ impl SliRow {
     }
 
     /// Formats the value, such as `99.95 %` or `412 ms`, or a dash if there is no data.
-    #[must_use]
     pub fn value_text(&self) -> String {
         match self.value {
             Some(value) => self.text(value),
@@ -145,7 +141,6 @@ impl SliRow {
     }
 
     /// Formats the target, such as `≥ 99 %`.
-    #[must_use]
     pub fn target_text(&self) -> String {
         format!("{} {}", if self.at_least { '≥' } else { '≤' }, self.text(self.target))
     }

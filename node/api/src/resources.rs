@@ -100,7 +100,6 @@ pub enum OfferState {
 
 impl OfferState {
     /// Returns whether other programs need cores that the node would otherwise offer.
-    #[must_use]
     pub const fn is_busy(self) -> bool {
         matches!(self, Self::Busy | Self::Saturated)
     }

@@ -57,7 +57,6 @@ pub struct ScoreRow {
 
 impl Score {
     /// Returns whether this is a score of the weights that a server has now, as far as the server says.
-    #[must_use]
     pub fn is_of(&self, server: &ModelRow) -> bool {
         let owner = self.model.strip_prefix(&server.model.id);
         let is_named = owner.is_some_and(|owner| owner.is_empty() || owner == format!("@{}", server.owner));
@@ -67,7 +66,6 @@ impl Score {
 
 impl ScoreRow {
     /// Describes the loss if the score is significantly worse than its baseline.
-    #[must_use]
     pub fn regression(&self) -> Option<String> {
         let Score { set, model, marks, .. } = &self.score;
         marks.change_from(&self.baseline).is_regression().then(|| {

@@ -81,7 +81,6 @@ pub enum SourceState {
 
 impl Sources {
     /// Returns the sum of the calls' prices.
-    #[must_use]
     pub fn cost(&self) -> Uftns {
         self.calls
             .iter()

@@ -130,13 +130,11 @@ pub struct VersionRow {
 
 impl Status {
     /// Returns the time on the validators' clocks, as far as the node knows it.
-    #[must_use]
     pub const fn mesh_time(&self) -> TimeMs {
         TimeMs(self.clock.0.saturating_add_signed(self.mesh_offset_ms))
     }
 
     /// Says that one party runs the network, and what that means. Returns `None` if [`Self::one_party`] is empty.
-    #[must_use]
     pub fn one_party_label(&self) -> Option<String> {
         let powers: Vec<&str> = self.one_party.iter().map(|power| power.describe()).collect();
         (!powers.is_empty()).then(|| format!("run by one party: {}", powers.join(", ")))
@@ -328,7 +326,6 @@ pub enum Duty {
 
 impl Duty {
     /// Returns the name used as a metric label.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Attestation => "attestation",

@@ -121,13 +121,11 @@ pub struct PartRow {
 
 impl PartRow {
     /// Returns whether the part has failed on one host, and waits for an attempt on another.
-    #[must_use]
     pub const fn awaits_retry(&self) -> bool {
         self.status.is_waiting() && self.cause.is_some()
     }
 
     /// Returns a part without a name that has not been placed.
-    #[must_use]
     pub const fn queued(part: u32) -> Self {
         let name = String::new();
         let status = PartStatus::Queued;
@@ -146,25 +144,21 @@ impl PartRow {
     }
 
     /// Returns whether the part has ended with a non-zero exit code or without a result. A stopped part has not failed.
-    #[must_use]
     pub fn has_failed(&self) -> bool {
         self.status == PartStatus::Failed
     }
 
     /// Returns whether the part was stopped, so that its result has only what the program had written by then.
-    #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.status == PartStatus::Stopped
     }
 
     /// Returns the result, unless the part was stopped.
-    #[must_use]
     pub fn finished_result(&self) -> Option<&PartResult> {
         self.result.as_ref().filter(|_| !self.is_stopped())
     }
 
     /// Returns the run that produced the result. A result from the cache has none.
-    #[must_use]
     pub fn run(&self) -> Option<PartRun> {
         self.result.as_ref()?.run
     }

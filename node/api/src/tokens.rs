@@ -25,7 +25,6 @@ pub const HOW_TO_GET_ACCESS: &str =
 pub const ISSUER_SEPARATOR: &str = "_u";
 
 /// Returns the user who runs the node of `token`. Clients use it to recognise another user's server on the node's port.
-#[must_use]
 pub fn issuer_uid(token: &str) -> Option<u32> {
     token.rsplit_once(ISSUER_SEPARATOR)?.1.parse().ok()
 }
@@ -41,7 +40,6 @@ pub struct OwnerToken {
 
 impl OwnerToken {
     /// Returns true if the token may be sent to the given base URL.
-    #[must_use]
     pub fn is_for(&self, base: &str) -> bool {
         base == format!("http://{}", self.api) || base == format!("http://localhost:{}", self.api.port())
     }

@@ -40,26 +40,22 @@ pub struct CandidateRow {
 
 impl ValidatorsAnswer {
     /// Returns whether the node is in the current or the next validator set.
-    #[must_use]
     pub fn is_seated(&self, node: NodeId) -> bool {
         self.is_current(node) || self.next.as_ref().is_some_and(|next| next.contains(&node))
     }
 
     /// Returns whether the node is a validator that will be neither a validator nor a candidate.
-    #[must_use]
     pub fn is_leaving(&self, node: NodeId) -> bool {
         let is_unseated = self.is_current(node) && self.next.as_ref().is_some_and(|next| !next.contains(&node));
         self.leaving.contains(&node) || (is_unseated && self.candidate(node).is_none())
     }
 
     /// Looks up a candidate.
-    #[must_use]
     pub fn candidate(&self, node: NodeId) -> Option<&CandidateRow> {
         self.candidates.iter().find(|row| row.node == node)
     }
 
     /// Says in one sentence whether the node has a seat, and what a pending change waits for.
-    #[must_use]
     pub fn describe(&self, node: NodeId) -> String {
         let state = match self.candidate(node) {
             Some(row) if self.is_current(node) => format!(

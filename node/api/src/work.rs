@@ -62,7 +62,6 @@ pub struct ChunkRequest {
 
 impl ChunkRequest {
     /// Puts `bytes` into the field that suits them.
-    #[must_use]
     pub fn new(head: Option<Head>, bytes: Vec<u8>) -> Self {
         let (output, output_base64) = payload::to_fields(bytes);
         Self { head, output, output_base64 }
@@ -82,7 +81,6 @@ pub struct DoneRequest {
 
 impl DoneRequest {
     /// Returns a result without token usage and without a log.
-    #[must_use]
     pub const fn new(output: Vec<u8>) -> Self {
         Self { output, usage: None, stderr: String::new() }
     }
@@ -186,28 +184,22 @@ pub struct ModelReport {
 
 impl FailRequest {
     /// Returns a failure of this agent. Another one may succeed.
-    #[must_use]
     pub fn retryable(reason: impl Into<String>) -> Self {
         Self { reason: reason.into(), retry: true, exit_code: None, stdout: String::new() }
     }
 
     /// Returns a failure that the input would cause on any agent.
-    #[must_use]
     pub fn permanent(reason: impl Into<String>) -> Self {
         Self { retry: false, ..Self::retryable(reason) }
     }
 
     /// Returns the failure of a call that its requester has given up.
-    #[must_use]
     pub fn cancelled() -> Self {
         Self::retryable("the work was cancelled")
     }
 }
 
 /// Returns the offer's input for an agent that accepts only text.
-///
-/// # Errors
-/// Fails if the input is not UTF-8.
 pub fn text_of(offer: &Offer) -> Result<&str, FailRequest> {
     std::str::from_utf8(&offer.input).map_err(|_| FailRequest::permanent("this agent accepts only UTF-8 text as input"))
 }

@@ -93,37 +93,31 @@ impl ArrivalHandle {
     }
 
     /// Returns the current report of an event, or `None` if it was not started on this node.
-    #[must_use]
     pub fn report(&self, event: EventId) -> Option<EventReport> {
         self.0.shared.report(event)
     }
 
     /// Returns the participation records of this node's agents for recent events, newest first.
-    #[must_use]
     pub fn participation(&self) -> Vec<ParticipationRecord> {
         self.0.shared.participation().list()
     }
 
     /// Returns the reports of up to `limit` events started on this node, newest first.
-    #[must_use]
     pub fn newest_reports(&self, limit: usize) -> Vec<EventReport> {
         self.0.shared.newest_reports(limit, |_| true)
     }
 
     /// Like [`Self::newest_reports`], but without questions.
-    #[must_use]
     pub fn newest_actions(&self, limit: usize) -> Vec<EventReport> {
         self.0.shared.newest_reports(limit, |report| report.is_action)
     }
 
     /// Returns the report of the newest action that has ended, other than at the user's request.
-    #[must_use]
     pub fn last_ended_action(&self) -> Option<EventReport> {
         self.0.shared.newest_reports(1, EventReport::is_ended_action).pop()
     }
 
     /// Returns the target times of all known events, earliest first. Only times after `since` are included.
-    #[must_use]
     pub fn targets_after(&self, since: TimeUs) -> Vec<TimeUs> {
         self.0.shared.targets_after(since)
     }
@@ -134,7 +128,6 @@ impl ArrivalHandle {
     }
 
     /// Returns up to `limit` agents of an action, with ids above `after`, or `None` if the node no longer has them.
-    #[must_use]
     pub fn agents(&self, event: EventId, after: Option<AgentId>, limit: usize) -> Option<EventAgentsPage> {
         self.0.shared.agents(event, after, limit)
     }
@@ -164,20 +157,17 @@ impl ArrivalHandle {
     }
 
     /// Returns the progress of latency measurement, for the readiness check.
-    #[must_use]
     pub fn warm_up(&self) -> WarmUp {
         self.0.shared.warm()
     }
 
     /// Returns the true release times of this node's agents, or `None` if the harness is disabled.
-    #[must_use]
     pub fn releases(&self, event: EventId) -> Option<Vec<ReleaseRow>> {
         self.0.shared.harness.releases(event)
     }
 
     /// Returns the freezes and thaws applied to this node's agents, newest first. Returns `None` if the harness is
     /// disabled.
-    #[must_use]
     pub fn pauses(&self) -> Option<Vec<PauseRow>> {
         self.0.shared.harness.pauses()
     }
@@ -189,7 +179,6 @@ impl ArrivalHandle {
     }
 
     /// Returns the state and metrics of this node's agents, for the heartbeat.
-    #[must_use]
     pub fn reports(&self) -> Vec<AgentReport> {
         let (context, agents) = self.0.shared.measured();
         let report = |(agent, (impedance, drift_ppm, frozen))| {
@@ -207,7 +196,6 @@ impl ArrivalHandle {
     }
 
     /// Returns the number of dropped or refused messages and events, by reason.
-    #[must_use]
     pub fn counters(&self) -> BTreeMap<&'static str, u64> {
         self.0.shared.counts()
     }

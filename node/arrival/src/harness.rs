@@ -43,19 +43,16 @@ pub struct Harness(Option<Arc<Mutex<Records>>>);
 
 impl Harness {
     /// Creates a harness that keeps records.
-    #[must_use]
     pub fn enabled() -> Self {
         Self(Some(Arc::default()))
     }
 
     /// Creates a harness that keeps no records.
-    #[must_use]
     pub const fn disabled() -> Self {
         Self(None)
     }
 
     /// Returns whether the harness keeps records.
-    #[must_use]
     pub const fn is_enabled(&self) -> bool {
         self.0.is_some()
     }
@@ -94,7 +91,6 @@ impl Harness {
     /// Returns the true release times of this node's agents, or `None` if the harness is disabled.
     ///
     /// Agents that never released are omitted. An agent appears twice if both it and its standby released a result.
-    #[must_use]
     pub fn releases(&self, event: EventId) -> Option<Vec<ReleaseRow>> {
         let records = self.lock()?;
         let truths = records.events.get(&event);
@@ -102,7 +98,6 @@ impl Harness {
     }
 
     /// Returns the recorded freezes and thaws, newest first, or `None` if the harness is disabled.
-    #[must_use]
     pub fn pauses(&self) -> Option<Vec<PauseRow>> {
         Some(self.lock()?.pauses.iter().rev().cloned().collect())
     }
@@ -119,20 +114,17 @@ impl Harness {
     }
 
     /// Returns whether this fault is injected into the agent.
-    #[must_use]
     pub fn has(&self, agent: AgentId, fault: Fault) -> bool {
         self.lock().is_some_and(|records| records.faults.get(&agent) == Some(&fault))
     }
 
     /// Returns whether this fault is injected into any agent.
-    #[must_use]
     pub fn has_any(&self, fault: Fault) -> bool {
         self.lock().is_some_and(|records| records.faults.values().any(|planted| *planted == fault))
     }
 
     /// Returns `truth`, or a wrong hash if the agent has this fault. All faulty agents return the same wrong hash, as
     /// if colluding.
-    #[must_use]
     pub fn distort(&self, agent: AgentId, fault: Fault, truth: Hash) -> Hash {
         if self.has(agent, fault) { Hash::of(truth.as_bytes()) } else { truth }
     }

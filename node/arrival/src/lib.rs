@@ -127,9 +127,6 @@ pub enum ArrivalError {
 }
 
 /// Starts the arrival thread. Run [`serve`] and [`follow_rules`] to supply its input.
-///
-/// # Errors
-/// Returns an [`ArrivalError`] if the rules cannot be read or the thread cannot be spawned.
 pub fn start(parts: ArrivalParts) -> Result<ArrivalHandle, ArrivalError> {
     let rules = (parts.rules)()?;
     let shared = Arc::new(Shared::new(parts.clock, rules, parts.harness, parts.metrics));

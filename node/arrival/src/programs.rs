@@ -48,9 +48,6 @@ pub trait StagedContext: Send {
     fn path(&self) -> &Path;
 
     /// Makes it the agent's current context. Must not block.
-    ///
-    /// # Errors
-    /// Returns the reason why the agent keeps its old context.
     fn switch(&self, agent: AgentId) -> Result<(), Miss>;
 
     /// Records that the agent's program rejected the context, so that the agent does not catch up with it later.

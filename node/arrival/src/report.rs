@@ -113,7 +113,6 @@ impl Reports {
 }
 
 /// Returns whether an agent is emulated: it takes part in actions without a program.
-#[must_use]
 pub const fn is_emulated(agent: &AgentRecord) -> bool {
     agent.capabilities.contains(Capabilities::ACTUATE) && !agent.capabilities.contains(Capabilities::ATTACHED)
 }

@@ -44,9 +44,6 @@ pub trait MeshView: Send + Sync + 'static {
     fn health(&self) -> Arc<HealthView>;
 
     /// Checks that `node` holds a valid lease on the cluster at `now`. `tenure` identifies the lease.
-    ///
-    /// # Errors
-    /// Returns a [`LeaseError`] if it does not.
     fn check_lead(&self, cluster: ClusterId, node: NodeId, tenure: Tenure, now: TimeUs) -> Result<(), LeaseError>;
 }
 
@@ -64,7 +61,6 @@ pub struct P2pLink {
 
 impl P2pLink {
     /// Creates a link that sends on the "event" lane and looks up peers in the roster.
-    #[must_use]
     pub const fn new(control: Control, roster: SharedRoster) -> Self {
         Self { control, roster }
     }
@@ -92,9 +88,6 @@ pub struct Rules {
 
 impl Rules {
     /// Reads the rules from the ledger state.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn read(state: &dyn StateRead) -> Result<Self, StateError> {
         let validators = query::validator_set(state)?;
         Ok(Self {
@@ -150,7 +143,6 @@ pub struct Now {
 
 impl Now {
     /// Converts a mesh time to wall-clock time.
-    #[must_use]
     pub const fn wall_at(&self, mesh: TimeUs) -> i64 {
         self.wall_us.saturating_add(mesh.since_us(self.mesh))
     }
@@ -162,19 +154,16 @@ pub struct ArrivalClock(Arc<dyn Fn(i64) -> Now + Send + Sync>);
 
 impl ArrivalClock {
     /// Creates a clock from a function that maps a wall-clock time to a reading of both clocks.
-    #[must_use]
     pub fn new(at: impl Fn(i64) -> Now + Send + Sync + 'static) -> Self {
         Self(Arc::new(at))
     }
 
     /// Reads both clocks.
-    #[must_use]
     pub fn now(&self) -> Now {
         self.at(wall_us())
     }
 
     /// Returns the reading of both clocks at the given wall-clock time.
-    #[must_use]
     pub fn at(&self, wall_us: i64) -> Now {
         (self.0)(wall_us)
     }

@@ -36,14 +36,12 @@ impl WarmUp {
     }
 
     /// Returns whether at least 99 % of the agents are measured.
-    #[must_use]
     pub fn is_formed(&self) -> bool {
         self.is_warm(FORMED_PPM)
     }
 
     /// Returns whether the fraction of measured agents is at least `ppm` parts per million. This must hold both in this
     /// node's clusters and in the subscribed sectors.
-    #[must_use]
     pub fn is_warm(&self, ppm: u32) -> bool {
         let enough = |warm: u32, all: u32| u64::from(warm) * 1_000_000 >= u64::from(all) * u64::from(ppm);
         let all_report = self.known_sectors > 0 && self.sectors >= self.watched;

@@ -14,9 +14,6 @@ const FEW_FILES: usize = 4;
 const DIRTY_BYTES_PER_FILE: u64 = 1 << 20;
 
 /// Like [`sync_files`], but chooses the faster way for the number of files and the machine's pending writes.
-///
-/// # Errors
-/// Fails if the disk does.
 pub fn sync_group(root: &Path, files: &[impl AsRef<Path>]) -> io::Result<()> {
     let is_cheaper = |dirty_bytes| dirty_bytes <= DIRTY_BYTES_PER_FILE.saturating_mul(files.len() as u64);
     // An error of the whole file system may concern other files, so the separate syncs then decide.

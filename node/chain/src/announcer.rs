@@ -42,7 +42,6 @@ impl Announcer {
     ///
     /// The announcement is relayed if its certificate is valid and matches the block's header and body. A validator
     /// ignores announcements of blocks that are already final locally, because it has announced them itself.
-    #[must_use]
     pub fn on_announcement(&self, from: NodeId, data: &[u8]) -> ValidationResult {
         let announcement = match decode::<Announcement>(data, MAX_GOSSIP_BYTES) {
             Ok(announcement) => announcement,

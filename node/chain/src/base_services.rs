@@ -86,9 +86,6 @@ impl BaseServices {
     ///
     /// On a validator, the global Raft group is running when this returns. Sector groups are started later through
     /// [`Self::groups`].
-    ///
-    /// # Errors
-    /// Returns a [`BaseServicesError`] if the network or the ledger cannot start.
     pub fn start(parts: BaseServicesParts<'_>) -> BoxFuture<'_, Result<Self, BaseServicesError>> {
         // Box the future so that the Raft code is monomorphised once in this crate instead of in every caller.
         Box::pin(Self::start_all(parts))

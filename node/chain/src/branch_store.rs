@@ -137,44 +137,37 @@ impl BranchStore {
     }
 
     /// Returns the id of the branch.
-    #[must_use]
     pub fn id(&self) -> Hash {
         self.record.borrow().branch.id()
     }
 
     /// Returns whether the branch `id` is this one without its last recoveries.
-    #[must_use]
     pub fn is_ahead_of(&self, id: Hash) -> bool {
         let record = self.record.borrow();
         record.branch.id() != id && record.branch.prefix_with_id(id).is_some()
     }
 
     /// Returns whether the ledger has blocks that the accepted branch lacks, so that the node must exit.
-    #[must_use]
     pub fn is_ledger_abandoned(&self) -> bool {
         self.record.borrow().set_aside_as.is_some()
     }
 
     /// Returns whether the member `node` was on another branch at the last comparison.
-    #[must_use]
     pub fn has_forked(&self, node: NodeId) -> bool {
         self.forks.load().contains_key(&node)
     }
 
     /// Describes a fork that has not been resolved, in the form `problem; advice`.
-    #[must_use]
     pub fn fork_warning(&self) -> Option<String> {
         self.forks.load().values().next().cloned()
     }
 
     /// Returns whether a recovery has replaced the validator `node`, which has not been seen on this branch since.
-    #[must_use]
     pub fn is_unconfirmed(&self, node: NodeId) -> bool {
         self.record.borrow().unconfirmed.contains(&node)
     }
 
     /// Returns the members, current or removed, that have not been seen on this branch since this node recovered it.
-    #[must_use]
     pub fn unseen(&self) -> BTreeMap<NodeId, UnseenMember> {
         self.record.borrow().unseen.clone()
     }
@@ -185,7 +178,6 @@ impl BranchStore {
     }
 
     /// Returns the question for the owner, in the form `problem; advice`, if a recovery has stopped this node.
-    #[must_use]
     pub fn question(&self) -> Option<String> {
         self.record.borrow().undecided.first().map(|undecided| undecided.question.clone())
     }
@@ -195,13 +187,11 @@ impl BranchStore {
     }
 
     /// Returns whether an accepted recovery ends `round`.
-    #[must_use]
     pub fn has_ended(&self, round: Round) -> bool {
         self.is_ledger_abandoned() || self.record.borrow().branch.end_of(round).is_some()
     }
 
     /// Returns whether the branch allows this node to vote in `round`.
-    #[must_use]
     pub fn may_vote(&self, round: Round) -> bool {
         !self.has_ended(round) && !self.is_stopped()
     }
@@ -256,7 +246,6 @@ impl BranchStore {
     }
 
     /// Returns those of the current `members` that have not been seen to have this member list.
-    #[must_use]
     pub fn unacknowledged(&self, members: &BTreeSet<NodeId>) -> Vec<NodeId> {
         self.acks().missing(members)
     }
@@ -290,17 +279,11 @@ fn load(path: &Path) -> BranchRecord {
 }
 
 /// Binds the new node in `dir` to the chain of the operator that invited it.
-///
-/// # Errors
-/// Fails if the file cannot be written.
 pub fn record_invitation(dir: &Path, invited: InvitedBranch) -> Result<(), FileError> {
     private_file::save(&dir.join(BRANCH_FILE), &BranchRecord { invited: Some(invited), ..BranchRecord::default() })
 }
 
 /// Tells the stopped node in `dir` whom to trust until it has caught up with a token. The node need not be new.
-///
-/// # Errors
-/// Fails if the file cannot be written.
 pub fn record_token_trust(dir: &Path, token: TokenTrust) -> Result<(), FileError> {
     let path = dir.join(BRANCH_FILE);
     let record = load(&path);
@@ -326,9 +309,6 @@ pub enum SetAsideError {
 /// Returns additional bootstrap addresses.
 ///
 /// The node also gets a new validator key. With the old one, it would vote again in the epochs that it replays.
-///
-/// # Errors
-/// Returns a [`SetAsideError`].
 pub fn set_aside_abandoned_ledger(data: &DataDir) -> Result<Vec<String>, SetAsideError> {
     let path = data.path().join(BRANCH_FILE);
     let mut record = load(&path);

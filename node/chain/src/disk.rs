@@ -30,9 +30,6 @@ struct DiskTask {
 }
 
 /// Reads the free and total space of the file system that contains `path`.
-///
-/// # Errors
-/// Returns the operating system's error if `statvfs` fails.
 pub fn read(path: &Path) -> io::Result<DiskReading> {
     let found = rustix::fs::statvfs(path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);

@@ -106,9 +106,6 @@ struct Seat {
 
 impl Epochs {
     /// Starts the ledger's current epoch. On a validator, the Raft group is running when this returns.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read, or if the Raft group or a lane cannot be started.
     pub(super) async fn start(mut self, groups: Arc<ProcessGroups>) -> Result<(), LedgerStartError> {
         let first = self.begin(&groups).await?;
         let (orders, ordered) = mpsc::channel(1);

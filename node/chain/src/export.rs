@@ -26,9 +26,6 @@ pub enum LedgerFileError {
 }
 
 /// Exports the latest state and its finality proof, one record per line. Returns the state's height.
-///
-/// # Errors
-/// Returns [`LedgerFileError`] if the ledger cannot be read or `out` cannot be written.
 pub fn state(config: &Config, out: impl Write) -> Result<Height, LedgerFileError> {
     let stopped = Stopped::open(config)?;
     let mut lines = Lines::to(out);
@@ -38,9 +35,6 @@ pub fn state(config: &Config, out: impl Write) -> Result<Height, LedgerFileError
 }
 
 /// Exports every movement of funds since genesis as a double-entry journal.
-///
-/// # Errors
-/// Returns [`LedgerFileError`] if the ledger cannot be read or `out` cannot be written.
 pub fn journal(config: &Config, out: impl Write) -> Result<Height, LedgerFileError> {
     let stopped = Stopped::open(config)?;
     let mut lines = Lines::to(out);

@@ -23,7 +23,6 @@ impl HaltState {
     }
 
     /// Returns the reason for the halt, if the chain is halted.
-    #[must_use]
     pub fn reason(&self) -> Option<String> {
         self.0.reason.load_full().map(|reason| reason.as_ref().clone())
     }

@@ -104,55 +104,46 @@ impl LedgerHandle {
     }
 
     /// Returns read access to the final state and its proofs.
-    #[must_use]
     pub fn reader(&self) -> &LedgerReader {
         &self.0.reader
     }
 
     /// Returns the part that submits transactions and waits for them.
-    #[must_use]
     pub fn transactions(&self) -> &Transactions {
         &self.0.transactions
     }
 
     /// Returns the wallet of the node's own account.
-    #[must_use]
     pub fn wallet(&self) -> &NodeWallet {
         &self.0.wallet
     }
 
     /// Returns the chain's status and diagnostics.
-    #[must_use]
     pub fn health(&self) -> &ChainHealth {
         &self.0.health
     }
 
     /// Returns the halt state.
-    #[must_use]
     pub fn halt_state(&self) -> &HaltState {
         &self.0.halt_state
     }
 
     /// Returns the trusted checkpoint and branch.
-    #[must_use]
     pub fn trust(&self) -> &ChainTrust {
         &self.0.trust
     }
 
     /// Returns the evidence against validators.
-    #[must_use]
     pub fn evidence(&self) -> &EvidenceStore {
         &self.0.evidence
     }
 
     /// Returns the free disk space monitor.
-    #[must_use]
     pub fn disk(&self) -> &DiskHandle {
         &self.0.disk
     }
 
     /// Returns the metrics registry.
-    #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
     }

@@ -76,7 +76,6 @@ impl ChainHealth {
     }
 
     /// Returns the current status of the chain.
-    #[must_use]
     pub fn chain_status(&self) -> ChainStatus {
         let tip = self.0.reader.tip();
         let side = self.0.role.validator();
@@ -92,7 +91,6 @@ impl ChainHealth {
 
     /// Returns a diagnostic message if this validator has stopped signing. The chain continues without this validator,
     /// so the problem could otherwise go unnoticed until a quorum needs its vote.
-    #[must_use]
     pub fn silent(&self) -> Option<String> {
         let reason = self.0.silent.load_full()?;
         if matches!(self.0.reader.store().fence(), Ok(Some(_))) {
@@ -111,7 +109,6 @@ impl ChainHealth {
 
     /// Returns a diagnostic message if the chain has stalled, or appears stalled because of clock skew. The message
     /// gives the cause and the remedy.
-    #[must_use]
     pub fn stalled(&self) -> Option<String> {
         let FinalBlockTip { height, time: block_time, .. } = self.0.reader.tip();
         let still_ms = self.0.reader.still_ms();
@@ -146,7 +143,6 @@ impl ChainHealth {
 
     /// Returns the proposer and the height of a split order in the current epoch and round, if the chain has stopped.
     /// The evidence relies on the voters' word, so it names no offender while the chain advances.
-    #[must_use]
     pub fn split_order(&self) -> Option<(NodeId, Height)> {
         if self.0.reader.still_ms() <= NO_PROGRESS_MS {
             return None;
@@ -170,7 +166,6 @@ impl ChainHealth {
     }
 
     /// Returns one diagnostic message for each validator whose votes are missing.
-    #[must_use]
     pub fn missing_votes(&self) -> Vec<String> {
         let missed = self.0.role.validator().map(|side| side.vote_tracker().missed()).unwrap_or_default();
         let sentence = |(node, blocks)| {
@@ -183,7 +178,6 @@ impl ChainHealth {
 
     /// Returns the offences whose suspensions are in force, one per offender. Those that signed complaints prove take
     /// precedence over those that only this validator has seen.
-    #[must_use]
     pub fn offences(&self) -> Vec<Offence> {
         let mut offences = self.0.evidence.proven_offences();
         let mut seen = self.0.role.validator().map(|side| side.group.offences()).unwrap_or_default();

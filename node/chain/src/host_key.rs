@@ -12,7 +12,6 @@ use crate::LedgerReader;
 
 /// Returns a handle to the host signing key of node `me`. The handle follows key rotations on the ledger until
 /// `stop` is cancelled.
-#[must_use]
 pub fn follow_host_key(
     ledger: &LedgerReader,
     me: NodeId,

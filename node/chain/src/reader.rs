@@ -67,18 +67,15 @@ impl LedgerReader {
         }))
     }
 
-    #[must_use]
     pub fn context(&self) -> ChainContext {
         self.0.context
     }
 
-    #[must_use]
     pub fn genesis(&self) -> &Genesis {
         &self.0.genesis
     }
 
     /// Returns the highest protocol version that this node supports.
-    #[must_use]
     pub fn supported_version(&self) -> u64 {
         self.0.supported_version
     }
@@ -90,31 +87,26 @@ impl LedgerReader {
     }
 
     /// Returns the store of final blocks and indexes.
-    #[must_use]
     pub fn store(&self) -> &LedgerStore {
         &self.0.store
     }
 
     /// Returns the roster of nodes, agents and sectors at the last final block.
-    #[must_use]
     pub fn roster(&self) -> Arc<Roster> {
         self.0.roster.load()
     }
 
     /// Returns the live roster, with the nodes' roles and this node's hubs.
-    #[must_use]
     pub fn shared_roster(&self) -> &SharedRoster {
         &self.0.roster
     }
 
     /// Subscribes to updates of the last final block on this node.
-    #[must_use]
     pub fn finals(&self) -> watch::Receiver<FinalBlockTip> {
         self.0.finals.subscribe()
     }
 
     /// Returns the last final block on this node.
-    #[must_use]
     pub fn tip(&self) -> FinalBlockTip {
         *self.0.finals.borrow()
     }
@@ -138,14 +130,12 @@ impl LedgerReader {
 
     /// Returns whether this node of a public network is configured to download and keep every block. A member of a
     /// private mesh only stops pruning, because the few other members may all lack the old blocks.
-    #[must_use]
     pub fn is_archive(&self) -> bool {
         self.store().retention_ms().is_none() && !self.genesis().kind().is_membership_closed()
     }
 
     /// Returns the pending upgrade, if any. An upgrade is pending after its approval until enough validators signal
     /// readiness.
-    #[must_use]
     pub fn pending_upgrade(&self) -> Option<PendingUpgrade> {
         self.read(query::pending_upgrade).ok().flatten()
     }
@@ -160,14 +150,12 @@ impl LedgerReader {
 
     /// Returns whether this node has been outdated for longer than the grace period. It should then stop hosting agents
     /// and give up any leadership role.
-    #[must_use]
     pub fn is_left_behind(&self) -> bool {
         let last_block = self.tip().time;
         TimeMs(clock::wall_ms()) >= last_block.plus_ms(GRACE_MS) && matches!(self.outdated(), Ok(Some(_)))
     }
 
     /// Returns a warning if a pending upgrade needs a protocol version that this node does not support.
-    #[must_use]
     pub fn upgrade_warning(&self) -> Option<String> {
         let voted = self.pending_upgrade()?.version;
         let supported = self.supported_version();

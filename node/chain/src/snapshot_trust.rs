@@ -45,7 +45,6 @@ pub struct KnownMember {
 
 impl KnownMember {
     /// Describes the member `name`, which runs on the machine `peer`.
-    #[must_use]
     pub fn new(name: MemberName, peer: PeerId, is_operator: bool) -> Self {
         Self { name, peer_id: peer.to_bytes(), is_operator }
     }
@@ -260,9 +259,6 @@ async fn has_block(ledger: &LedgerHandle, peer: PeerId, result: BlockResult) -> 
 ///
 /// A ledger that is being replayed lists operators that were removed later. A newer token therefore overrides it,
 /// and after a lost fork the abandoned ledger must agree with it.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn is_known_operator(ledger: &LedgerHandle, peer: PeerId) -> Result<bool, StateError> {
     if let Some(token) = newer_token(ledger) {
         return Ok(is_operator_among(&token.contacts, peer));

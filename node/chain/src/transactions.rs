@@ -87,9 +87,6 @@ impl Transactions {
     }
 
     /// Returns the status of a transaction.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn status_of(&self, id: &TxId) -> Result<TxStatus, StateError> {
         if let Some((height, outcome)) = self.0.recent.get(id) {
             return Ok(TxStatus::Final(height, outcome));
@@ -110,9 +107,6 @@ impl Transactions {
     ///
     /// A node that prunes or started from a snapshot lacks the earlier blocks. Such a node also returns `true` if the
     /// nonce is consumed and the transaction may be in one of them, although another may have consumed the nonce.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn is_past(&self, signed: &SignedTransaction) -> Result<bool, StateError> {
         if matches!(self.status_of(&signed.id())?, TxStatus::Final(..)) {
             return Ok(true);

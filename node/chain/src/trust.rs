@@ -28,7 +28,6 @@ impl ChainTrust {
     }
 
     /// Returns the branch of the chain that this node follows.
-    #[must_use]
     pub fn branch(&self) -> &BranchStore {
         &self.0.branch
     }
@@ -53,7 +52,6 @@ impl ChainTrust {
 
     /// Returns a warning if this node has not reached the trusted checkpoint yet. Until it has, the blocks it received
     /// could belong to a forged chain.
-    #[must_use]
     pub fn checkpoint_warning(&self) -> Option<String> {
         let own = self.0.reader.tip().height;
         let wanted = self.0.checkpoint?.height;
@@ -68,7 +66,6 @@ impl ChainTrust {
     }
 
     /// Warns, in the form `problem; advice`, if this node has refused a snapshot and has received no block since.
-    #[must_use]
     pub fn snapshot_warning(&self) -> Option<String> {
         let refused = self.0.branch.refused_snapshot()?;
         if refused.own_height != self.0.reader.tip().height || self.0.reader.still_ms() <= NO_PROGRESS_MS {

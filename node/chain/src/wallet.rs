@@ -107,19 +107,16 @@ impl NodeWallet {
     }
 
     /// Returns the public validator key that this node holds. The ledger may know an older one.
-    #[must_use]
     pub fn validator_key(&self) -> PublicKey {
         self.validator_secret().public()
     }
 
     /// Returns the rotation that publishes the validator key that this node holds.
-    #[must_use]
     pub fn validator_key_rotation(&self) -> RotateKey {
         RotateKey::for_validator_key(&self.0.reader.context(), &self.account(), &self.validator_secret())
     }
 
     /// Returns this node's answer to a readiness check, which names its last final block.
-    #[must_use]
     pub fn readiness_signal(&self) -> SignalReady {
         let reader = &self.0.reader;
         SignalReady::new(&reader.context(), &self.account(), reader.tip().time, &self.validator_secret())
@@ -133,22 +130,17 @@ impl NodeWallet {
         self.0.validator_key.lock()
     }
 
-    #[must_use]
     pub fn account(&self) -> AccountId {
         self.0.account
     }
 
     /// Approves `validators` as the next validators of a private mesh.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn approve_seating(&self, validators: &[NodeId]) -> Result<KeyedSignature, StateError> {
         let epoch = self.0.reader.read(query::epoch)?;
         Ok(SeatValidators::approve(&self.0.reader.context(), epoch, validators, &self.0.key))
     }
 
     /// Returns whether the account can currently pay the fee for `op`.
-    #[must_use]
     pub fn can_pay(&self, op: Operation) -> bool {
         let tx = self.transaction(0, op);
         let affordable = self.0.reader.read(|state| {
@@ -201,9 +193,6 @@ impl NodeWallet {
     }
 
     /// Returns a transaction's result, or `None` if it is in no final block that this node stores.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn executed(&self, id: &TxId) -> Result<Option<Executed>, StateError> {
         Ok(Executed::of(*id, self.0.transactions.status_of(id)?))
     }

@@ -117,9 +117,6 @@ impl ApiClient {
     }
 
     /// Sends a GET request and returns the response body as a stream, or `None` for status 204.
-    ///
-    /// # Errors
-    /// Same as [`Self::get`].
     pub fn get_stream(&self, path: &str) -> Result<Option<impl Read + Send + use<>>, ClientError> {
         match self.send_get(path, |request| request.config().timeout_global(None).build().call())? {
             Ok(answer) if answer.status().is_success() => {
@@ -133,9 +130,6 @@ impl ApiClient {
     }
 
     /// Lists pinned blobs and hosted replicas. With `all`, also lists recently used blobs that are not pinned.
-    ///
-    /// # Errors
-    /// Same as [`Self::get`].
     pub fn blobs(&self, all: bool) -> Result<BlobList, ClientError> {
         self.get(&format!("/v1/blobs?all={all}"))
     }
@@ -149,9 +143,6 @@ impl ApiClient {
     }
 
     /// Returns the name of the blob with this hash, if the node has it or can restore it.
-    ///
-    /// # Errors
-    /// Same as [`Self::get`].
     pub fn find_blob(&self, hash: &Hash) -> Result<Option<BlobRef>, ClientError> {
         match self.blob(&hash.to_string()) {
             Ok(row) if row.is_complete && row.replica_for.is_none() => Ok(Some(row.blob)),
@@ -277,9 +268,6 @@ impl ApiClient {
     }
 
     /// Like [`Self::post`], for requests whose duration depends on the size of a blob.
-    ///
-    /// # Errors
-    /// As for [`Self::post`].
     pub fn post_without_timeout<B: Serialize, T: DeserializeOwned>(
         &self,
         path: &str,

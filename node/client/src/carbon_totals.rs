@@ -38,18 +38,12 @@ pub struct CarbonTotals {
 impl CarbonTotals {
     /// Fetches and sums all pages of a node's carbon report. Continues until it has caught up with the node's last
     /// final block.
-    ///
-    /// # Errors
-    /// Fails if a request to the node fails.
     pub fn fetch(client: &ApiClient) -> Result<Self, ClientError> {
         Self::fetch_pages(client, None)
     }
 
     /// Like [`Self::fetch`], but with separate rows for each task that matches `wanted`. The rows of the other tasks are
     /// merged, so they use little memory and the funds can still be reconciled.
-    ///
-    /// # Errors
-    /// Fails if a request to the node fails.
     pub fn fetch_tasks(client: &ApiClient, wanted: impl Fn(&Hash) -> bool) -> Result<Self, ClientError> {
         Self::fetch_pages(client, Some(&wanted))
     }
@@ -81,7 +75,6 @@ impl CarbonTotals {
     }
 
     /// Returns the rows as a [`CarbonReport`], which supports grouping.
-    #[must_use]
     pub fn report(&self) -> CarbonReport {
         let mut sums = CarbonReport::default();
         for row in &self.uses {
@@ -92,20 +85,17 @@ impl CarbonTotals {
     }
 
     /// Reconciles the carbon pool.
-    #[must_use]
     pub fn carbon_pool(&self) -> FundCheck {
         self.report().carbon_pool(&self.opening, &self.totals)
     }
 
     /// Returns whether the totals come from a private member that has skipped blocks. That is normal, so its
     /// funds are not reconciled.
-    #[must_use]
     pub fn is_partial_private_mesh(&self) -> bool {
         self.missing_blocks > 0 && !self.members.is_empty()
     }
 
     /// Returns a message for each failed reconciliation check. The list is empty if everything balances.
-    #[must_use]
     pub fn failures(&self) -> Vec<String> {
         let pool = self.carbon_pool();
         let mut failures = Vec::new();
@@ -131,7 +121,6 @@ impl CarbonTotals {
     }
 
     /// Returns the account's display name, or its abbreviated id if it has none.
-    #[must_use]
     pub fn name(&self, account: &AccountId) -> String {
         self.names.get(account).cloned().unwrap_or_else(|| {
             let text = account.to_string();

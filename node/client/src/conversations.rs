@@ -37,9 +37,6 @@ impl ApiClient {
     }
 
     /// Returns the transcript of the conversation `name`, which can exceed the usual limit on a response.
-    ///
-    /// # Errors
-    /// Same as [`Self::get`].
     pub fn transcript(&self, name: &str) -> Result<Vec<TranscriptEntry>, ClientError> {
         let path = format!("/v1/conversations/{name}/transcript");
         let Some(stream) = self.get_stream(&path)? else { return Ok(Vec::new()) };

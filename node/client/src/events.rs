@@ -138,7 +138,6 @@ pub struct Started {
 
 impl EventRequest {
     /// Creates a cascade to all subscribers except humans at the earliest feasible T.
-    #[must_use]
     pub const fn cascade(strategy: Strategy) -> Self {
         Self {
             kind: EventKind::Cascade,
@@ -271,9 +270,6 @@ fn start_once(wallet: &Wallet, order: &EventRequest, slack_us: i64) -> Result<St
 
 /// Grants `key` a session that lets it start events. The session expires after `lasts`, and each event's T must fall
 /// before then. The wallet's key must be an operator key.
-///
-/// # Errors
-/// Fails if ssh-agent does not sign.
 pub fn open_session(wallet: &Wallet, key: PublicKey, lasts: Duration) -> Result<Session, SshAgentError> {
     let until = wallet.now().plus_ms(u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX));
     let until_us = i64::try_from(until.0.saturating_mul(1_000)).unwrap_or(i64::MAX);
@@ -292,9 +288,6 @@ pub fn show(client: &ApiClient, id: EventId) -> Result<EventReport, EventsError>
 }
 
 /// Returns what each agent did in an action, or `None` if the node has kept only the counts.
-///
-/// # Errors
-/// Fails if a request fails.
 pub fn agents(client: &ApiClient, id: EventId) -> Result<Option<Vec<EventAgentRow>>, EventsError> {
     let mut rows = Vec::new();
     let mut query = String::new();
@@ -369,9 +362,6 @@ pub fn run(wallet: &Wallet, order: &EventRequest, timeout: Duration) -> Result<(
 ///
 /// If an agent's work was released twice, keeps the earlier release. Skips unreachable nodes. Returns `None` if no node
 /// has the test harness enabled.
-///
-/// # Errors
-/// Fails if a node returns an unexpected response.
 pub fn truth(nodes: &[ApiClient], id: EventId) -> Result<Option<Vec<ReleaseRow>>, EventsError> {
     let mut found = None;
     let path = format!("/v1/harness/releases?event={id}");

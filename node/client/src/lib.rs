@@ -94,7 +94,6 @@ pub enum ClientError {
 }
 
 /// Disables the proxy in `config` if `address` is a loopback address, regardless of proxy environment variables.
-#[must_use]
 pub fn bypass_proxy_if_local(address: &str, config: ConfigBuilder<AgentScope>) -> ConfigBuilder<AgentScope> {
     if urls::is_loopback(address) { config.proxy(None) } else { config }
 }
@@ -149,13 +148,11 @@ pub struct ApiClient {
 impl ApiClient {
     /// Creates a client for the node at `base`, such as `http://127.0.0.1:7400` or `https://example.org/mesh/`.
     /// Does not connect yet.
-    #[must_use]
     pub fn new(base: &str) -> Self {
         Self::with_timeout(base, REQUEST_TIMEOUT)
     }
 
     /// Like [`Self::new`], but with a custom request timeout.
-    #[must_use]
     pub fn with_timeout(base: &str, timeout: Duration) -> Self {
         Self::build(base, timeout, ServerUser::default())
     }
@@ -180,14 +177,12 @@ impl ApiClient {
     }
 
     /// Returns the node's base URL.
-    #[must_use]
     pub fn base(&self) -> &str {
         &self.base
     }
 
     /// Checks that the node answers an HTTP request within `timeout`. A TCP check is not enough: the kernel accepts
     /// connections even for a suspended process.
-    #[must_use]
     pub fn probe(&self, timeout: Duration) -> Liveness {
         let request = self.agent.get(self.url("/healthz"));
         match request.config().timeout_global(Some(timeout)).build().call() {
@@ -207,17 +202,11 @@ impl ApiClient {
     }
 
     /// Sends `body` as JSON in a POST request to `path` and decodes the JSON response.
-    ///
-    /// # Errors
-    /// Same as [`Self::get`].
     pub fn post<B: Serialize, T: DeserializeOwned>(&self, path: &str, body: &B) -> Result<T, ClientError> {
         self.read(path, self.send_post(path, |request| request.send_json(body))?)
     }
 
     /// Like [`Self::post`], with another timeout. Unlike [`Self::with_new_timeout`], it reuses the open connections.
-    ///
-    /// # Errors
-    /// Same as [`Self::get`].
     pub fn post_within<B: Serialize, T: DeserializeOwned>(
         &self,
         path: &str,
@@ -230,9 +219,6 @@ impl ApiClient {
     }
 
     /// Sends a GET request to `path`, such as `/metrics`, and returns the response as text.
-    ///
-    /// # Errors
-    /// Same as [`Self::get`].
     pub fn text(&self, path: &str) -> Result<String, ClientError> {
         let bytes = self.bytes(path, self.send_get(path, |request| request.call())?)?;
         String::from_utf8(bytes).map_err(|error| self.unexpected(path, &error.to_string()))

@@ -16,9 +16,6 @@ const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
 impl ApiClient {
     /// Subscribes to the live stream. The iterator ends when the connection closes, after one minute at most; call this
     /// again to reconnect.
-    ///
-    /// # Errors
-    /// Same as [`Self::get`].
     pub fn live(&self) -> Result<impl Iterator<Item = Result<LiveMessage, ClientError>>, ClientError> {
         // Without a token the stream would work, but lack the `events` message.
         self.token_if_available()?;

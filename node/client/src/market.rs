@@ -9,9 +9,6 @@ use crate::{ApiClient, ClientError};
 
 impl ApiClient {
     /// Searches the listings.
-    ///
-    /// # Errors
-    /// Same as [`Self::get`].
     pub fn listings(&self, query: &ListingsQuery) -> Result<Page<ListingRow>, ClientError> {
         let ListingsQuery { words, kind, seller, operators, program, all, offset, limit } = query;
         let mut path = format!("/v1/listings?words={}&all={all}&offset={offset}", percent_encode(words));

@@ -64,9 +64,6 @@ impl ChatAnswer {
 
 impl ApiClient {
     /// Lists the models that match all `words`, the best chat model first.
-    ///
-    /// # Errors
-    /// Same as [`Self::get`].
     pub fn model_list(&self, words: &str) -> Result<ModelList, ClientError> {
         self.get(&format!("/v1/model-list?words={}", percent_encode(words)))
     }

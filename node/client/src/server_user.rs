@@ -23,9 +23,6 @@ pub(crate) struct ServerUser(Arc<Mutex<Option<u32>>>);
 
 impl ApiClient {
     /// Returns the user who serves this client's address, unless it is remote or the system does not tell.
-    ///
-    /// # Errors
-    /// Fails if the socket table cannot be read.
     pub fn server_uid(&self) -> Result<Option<u32>, ClientError> {
         let uids = self.addresses().and_then(|addresses| serving_uids(&addresses));
         Ok(uids.map_err(|error| self.unchecked(&error))?.first().copied())

@@ -64,17 +64,11 @@ pub enum Step {
 
 impl Signer {
     /// Returns whether the key is currently an operator key.
-    ///
-    /// # Errors
-    /// Fails if the request to the node fails.
     pub fn is_operator(&self) -> Result<bool> {
         Ok(self.wallet.client().operators()?.keys.contains(&self.wallet.key().public()))
     }
 
     /// Previews or executes a command. Any key can propose, vote and delegate. The rest needs an operator key.
-    ///
-    /// # Errors
-    /// Fails if the command is invalid or the node refuses it.
     pub fn handle(&self, order: DashboardCommand, step: Step) -> Result<Outcome> {
         use DashboardCommand::{Delegate, Propose, Undelegate};
         let is_for_all =

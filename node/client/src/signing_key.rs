@@ -14,7 +14,6 @@ pub enum SigningKey {
 }
 
 impl SigningKey {
-    #[must_use]
     pub fn public(&self) -> PublicKey {
         match self {
             Self::Secret(key) => key.public(),

@@ -84,7 +84,6 @@ impl SshAgentKey {
         Ok(key)
     }
 
-    #[must_use]
     pub const fn public(&self) -> PublicKey {
         self.public
     }

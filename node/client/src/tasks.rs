@@ -45,7 +45,6 @@ const PROVE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const BULK_CANCEL_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// Returns a new, unique task id.
-#[must_use]
 pub fn random_id() -> Hash {
     // An id must be unique, but not secret. The standard library seeds `RandomState` from the operating system.
     let words = [(); 4].map(|()| RandomState::new().hash_one(wall_us()).to_le_bytes());
@@ -53,7 +52,6 @@ pub fn random_id() -> Hash {
 }
 
 /// Returns a task that runs `module` once for each of `stdins`. The program's name is `label`, and `args` follow it.
-#[must_use]
 pub fn wasm_task(label: &str, module: BlobRef, args: &[&str], stdins: &[BlobRef]) -> TaskSpec {
     let args = [label].iter().chain(args).map(|arg| (*arg).to_owned()).collect();
     let program = WasmProgram { module, args, env: BTreeMap::new(), mounts: Vec::new(), limits: Limits::default() };
@@ -61,13 +59,11 @@ pub fn wasm_task(label: &str, module: BlobRef, args: &[&str], stdins: &[BlobRef]
 }
 
 /// Returns a task that sends each of `stdins` to an attached agent that matches `query`.
-#[must_use]
 pub fn agent_task(query: AgentQuery, stdins: &[BlobRef]) -> TaskSpec {
     task(query.to_string(), Program::Agent(query), stdins)
 }
 
 /// Returns a task with a random id that runs `program` once for each of `stdins`.
-#[must_use]
 pub fn task(label: String, program: Program, stdins: &[BlobRef]) -> TaskSpec {
     let part = |&stdin: &BlobRef| PartSpec { name: String::new(), stdin, args: Vec::new(), mounts: Vec::new() };
     let parts = stdins.iter().map(part).collect();
@@ -248,7 +244,6 @@ impl ApiClient {
 }
 
 /// Returns the usual name of a stream.
-#[must_use]
 pub const fn stream_name(stream: LogStream) -> &'static str {
     match stream {
         LogStream::Stdout => "stdout",

@@ -9,20 +9,17 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ureq::http::Uri;
 
 /// Percent-encodes text for one path segment or query value.
-#[must_use]
 pub fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
 /// Adds `http://` to an address that has no scheme.
-#[must_use]
 pub fn with_scheme(address: &str) -> String {
     if address.contains("://") { address.to_owned() } else { format!("http://{address}") }
 }
 
 /// Returns the lower-case host and the port of `http://HOST:PORT`, which is the form of a node's own URL. Returns
 /// `None` for any other form. An IPv6 address keeps its brackets.
-#[must_use]
 pub fn node_host_and_port(url: &str) -> Option<(String, u16)> {
     let uri: Uri = url.parse().ok()?;
     let has_user = uri.authority()?.as_str().contains('@');

@@ -45,9 +45,6 @@ struct Record {
 
 impl Via {
     /// Returns the ids of the recorded tasks that start with `prefix`.
-    ///
-    /// # Errors
-    /// Fails if the directory cannot be read.
     pub fn recorded(&self, prefix: &str) -> Result<Vec<Hash>, ClientError> {
         let mut ids = Vec::new();
         for entry in fs::read_dir(&self.dir).map_err(file_error(&self.dir))? {
@@ -87,7 +84,6 @@ impl ApiClient {
     }
 
     /// Returns the member that keeps this client's tasks, unless its own node does.
-    #[must_use]
     pub const fn via(&self) -> Option<&Via> {
         self.via.as_ref()
     }

@@ -74,9 +74,6 @@ pub struct Wallet {
 
 impl Wallet {
     /// Opens a wallet for the account derived from `key`. Fetches the chain's identity from the node.
-    ///
-    /// # Errors
-    /// Fails if the request to the node fails.
     pub fn open(client: ApiClient, key: impl Into<SigningKey>) -> Result<Self, WalletError> {
         let key: SigningKey = key.into();
         let account = KeyPolicy::single(key.public()).account();
@@ -99,9 +96,6 @@ impl Wallet {
     }
 
     /// Signs an operator command and returns it as a request body.
-    ///
-    /// # Errors
-    /// Fails if ssh-agent does not sign.
     pub fn order<T: OperatorCommand>(&self, order: T) -> Result<HexBody, SshAgentError> {
         let issued = self.now();
         let operator = self.key.public();
@@ -118,52 +112,40 @@ impl Wallet {
     }
 
     /// Returns how far the local clock is behind the node's clock, in milliseconds.
-    #[must_use]
     pub const fn behind_ms(&self) -> u64 {
         self.behind_ms
     }
 
     /// Returns the current time, corrected by the node's clock. This matters because nodes check
     /// expiry against their own clocks.
-    #[must_use]
     pub fn now(&self) -> TimeMs {
         TimeMs(wall_ms().saturating_sub(self.ahead_ms)).plus_ms(self.behind_ms)
     }
 
-    #[must_use]
     pub const fn account(&self) -> AccountId {
         self.account
     }
 
-    #[must_use]
     pub const fn context(&self) -> &ChainContext {
         &self.context
     }
 
     /// Returns the signing key.
-    #[must_use]
     pub const fn key(&self) -> &SigningKey {
         &self.key
     }
 
     /// Returns the API client.
-    #[must_use]
     pub const fn client(&self) -> &ApiClient {
         &self.client
     }
 
     /// Returns the account's state at the node's last final block.
-    ///
-    /// # Errors
-    /// Fails if the request to the node fails.
     pub fn row(&self) -> Result<AccountRow, WalletError> {
         Ok(self.client.account(&self.account)?)
     }
 
     /// Signs `op` with the given nonce without submitting it.
-    ///
-    /// # Errors
-    /// Fails if ssh-agent does not sign.
     pub fn sign(&self, nonce: u64, op: Operation) -> Result<SignedTransaction, SshAgentError> {
         let valid_until = self.now().plus_ms(VALIDITY_MS);
         self.signed(Transaction::new(&self.context, self.account, nonce, valid_until, FEE_LIMIT_DEFAULT, op))
@@ -175,9 +157,6 @@ impl Wallet {
     }
 
     /// Signs a mandate that lets `spender` pay up to `limit` from this account for one task, for seven days.
-    ///
-    /// # Errors
-    /// Fails if ssh-agent does not sign.
     pub fn mandate(&self, spender: AccountId, task: Hash, limit: Uftns) -> Result<Mandate, SshAgentError> {
         let expires = self.now().plus_ms(MANDATE_VALIDITY_MS);
         let terms = MandateTerms { payer: self.account, spender, task, limit, expires };
@@ -279,9 +258,6 @@ impl Wallet {
     }
 
     /// Calls [`ApiClient::submit`] on the wallet's node.
-    ///
-    /// # Errors
-    /// Fails if the node refuses the transaction.
     pub fn submit(&self, signed: &SignedTransaction) -> Result<TransactionRow, WalletError> {
         self.client.submit(signed)
     }
@@ -297,9 +273,6 @@ impl Wallet {
 
 impl ApiClient {
     /// Submits a signed transaction and returns once the node has accepted it.
-    ///
-    /// # Errors
-    /// Fails if the node refuses the transaction.
     pub fn submit(&self, signed: &SignedTransaction) -> Result<TransactionRow, WalletError> {
         let body = HexBody { hex: hex::encode(signed.to_bytes()) };
         Ok(self.post("/v1/transactions", &body)?)

@@ -108,7 +108,6 @@ pub fn data_home(xdg_data_home: Option<&str>, home: Option<&str>) -> Result<Path
 }
 
 /// Returns the key directory inside a node's data directory.
-#[must_use]
 pub fn keys_of(data_dir: &Path) -> PathBuf {
     data_dir.join("keys")
 }
@@ -157,33 +156,26 @@ impl DataDir {
     }
 
     /// Returns the directory's path.
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// Returns the random ID of this data directory.
-    #[must_use]
     pub fn store_id(&self) -> [u8; 32] {
         self.store_id
     }
 
     /// Returns whether a node had run in this directory before it was opened. If so, a missing file is a lost file.
-    #[must_use]
     pub fn has_run(&self) -> bool {
         self.has_run
     }
 
     /// Brings the spare copies up to date; see [`spare::repair`].
-    ///
-    /// # Errors
-    /// [`DataDirError::Repair`].
     pub fn protect(&self) -> Result<Vec<spare::Repair>, DataDirError> {
         Ok(spare::repair(&self.path)?)
     }
 
     /// Returns the database directory.
-    #[must_use]
     pub fn db(&self) -> PathBuf {
         self.path.join("db")
     }
@@ -191,9 +183,6 @@ impl DataDir {
     /// Writes a marker that records the database's creation. [`Self::open`] uses it to detect a lost database.
     ///
     /// Call this after opening the database and before signing anything.
-    ///
-    /// # Errors
-    /// [`DataDirError::Io`] if the marker cannot be written.
     pub fn mark_database_created(&self) -> Result<(), DataDirError> {
         let path = self.path.join(DATABASE_MARKER);
         if path.exists() {
@@ -205,9 +194,6 @@ impl DataDir {
 
     /// Moves the closed database, its copy, the sign log and the halt report into the subdirectory `name`. Repeating
     /// the call completes an interrupted move.
-    ///
-    /// # Errors
-    /// [`DataDirError::Io`] if a file cannot be moved.
     pub fn move_ledger_to(&self, name: &str, halt_report: &Path) -> Result<(), DataDirError> {
         let aside = self.path.join(name);
         make_folder(&aside)?;
@@ -223,56 +209,47 @@ impl DataDir {
     }
 
     /// Returns the directory of the node's keys.
-    #[must_use]
     pub fn keys(&self) -> PathBuf {
         keys_of(&self.path)
     }
 
     /// Returns the path of the sign log, which the consensus layer creates.
-    #[must_use]
     pub fn sign_log(&self) -> PathBuf {
         self.path.join("signlog")
     }
 
     /// Returns the path of the file that stores this node's service-level indicator (SLI) history.
-    #[must_use]
     pub fn figures(&self) -> PathBuf {
         self.path.join("figures.json")
     }
 
     /// Returns the directory that stores a voter's copies of conflict logs.
-    #[must_use]
     pub fn conflicts(&self) -> PathBuf {
         self.path.join("conflicts")
     }
 
     /// Returns the directory of the task service's files that are not in the store.
-    #[must_use]
     pub fn tasks(&self) -> PathBuf {
         self.path.join("tasks")
     }
 
     /// Returns the directory that caches compiled WebAssembly modules.
-    #[must_use]
     pub fn compiled(&self) -> PathBuf {
         self.path.join("compiled")
     }
 
     /// Returns the directory of the blob store.
-    #[must_use]
     pub fn blobs(&self) -> PathBuf {
         self.path().join("blobs")
     }
 
     /// Returns the directory that stores attached agents and their access tokens.
-    #[must_use]
     pub fn attached(&self) -> PathBuf {
         self.path().join("attached")
     }
 }
 
 /// Returns the PID of the process that holds a directory's lock, if any. Checking does not disturb the lock.
-#[must_use]
 pub fn holder(path: &Path) -> Option<u32> {
     let mut file = File::open(path.join("lock")).ok()?;
     match flock(&file, FlockOperation::NonBlockingLockShared) {

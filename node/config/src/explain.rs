@@ -6,7 +6,6 @@ use super::error::{ConfigError, Origin};
 use super::schema::{self, KEYS, SECTIONS, Value};
 
 /// Returns a valid configuration file that documents every key with its meaning, range, unit and default.
-#[must_use]
 pub fn explain() -> String {
     let mut text = String::from(
         "# Configuration of a mesh30k node. Every key is optional and is shown with its default.\n# The \

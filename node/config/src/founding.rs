@@ -72,9 +72,6 @@ pub struct FoundingValidator {
 
 /// Creates a network without founders. `set` overrides the default parameters. A floor of the constitution never exceeds
 /// its parameter's initial value.
-///
-/// # Errors
-/// Fails if a bundled table is malformed.
 pub fn begin(
     chain: ChainId,
     time: TimeMs,
@@ -107,9 +104,6 @@ pub fn begin(
 }
 
 /// Creates a test network. Its founder is the only validator, operator, oracle and reviewer.
-///
-/// # Errors
-/// As for [`begin`].
 pub fn test_network(
     chain: ChainId,
     time: TimeMs,

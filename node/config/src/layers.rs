@@ -25,7 +25,6 @@ pub struct Layers {
 
 impl Layers {
     /// Creates a builder with only the defaults.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -114,7 +113,6 @@ impl Layers {
     }
 
     /// Returns the source of a key's value.
-    #[must_use]
     pub fn origin(&self, name: &str) -> Origin {
         self.values.get(name).map_or(Origin::Default, |(_, origin)| origin.clone())
     }

@@ -18,9 +18,6 @@ pub struct GenesisFileError {
 
 impl Config {
     /// Reads the file at `network.genesis`.
-    ///
-    /// # Errors
-    /// The file cannot be read or is not a genesis in JSON.
     pub fn genesis(&self) -> Result<Genesis, GenesisFileError> {
         let path = &self.network.genesis;
         let read = || {

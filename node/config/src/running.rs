@@ -72,7 +72,6 @@ pub struct RunningNode {
 
 impl RunningTestnet {
     /// Returns the configuration file of one of the testnet's nodes.
-    #[must_use]
     pub fn config_of(&self, node: &RunningNode) -> PathBuf {
         self.dir.join(&node.name).join(datadir::CONFIG_FILE)
     }
@@ -97,7 +96,6 @@ impl RunningTestnet {
     }
 
     /// Returns whether the driver is still running, i.e. holds the directory's lock.
-    #[must_use]
     pub fn is_alive(&self) -> bool {
         datadir::holder(&self.dir) == Some(self.pid)
     }
@@ -112,9 +110,6 @@ pub fn data_home() -> Result<PathBuf, RunningError> {
 }
 
 /// Returns the user's key directory, which is used when no testnet is running.
-///
-/// # Errors
-/// Fails if the user's data directory cannot be determined.
 pub fn default_keys_dir() -> Result<PathBuf, RunningError> {
     Ok(data_home()?.join("keys"))
 }
@@ -142,9 +137,6 @@ fn read(path: &Path) -> io::Result<Option<RunningTestnet>> {
 }
 
 /// Publishes `running` in the discovery file until the returned guard is dropped.
-///
-/// # Errors
-/// Fails if the file cannot be written.
 pub fn announce(running: &RunningTestnet) -> Result<AnnouncementGuard, RunningError> {
     let announced = AnnouncementGuard { path: file()?, dir: running.dir.clone() };
     announced.update(running)?;
@@ -165,9 +157,6 @@ pub struct AnnouncementGuard {
 
 impl AnnouncementGuard {
     /// Rewrites the discovery file, e.g. after more nodes have started.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be written.
     pub fn update(&self, running: &RunningTestnet) -> Result<(), RunningError> {
         write(&self.path, running).map_err(|source| RunningError::Write { path: self.path.clone(), source })
     }

@@ -74,19 +74,16 @@ pub struct NetworkSettings {
 
 impl NetworkSettings {
     /// Returns the trusted checkpoint, if set. The node accepts only a chain that contains this block.
-    #[must_use]
     pub fn checkpoint(&self) -> Option<Checkpoint> {
         self.checkpoint.parse().ok()
     }
 
     /// Returns the address on which the node serves the network file and a status page, if it does.
-    #[must_use]
     pub fn publish(&self) -> Option<SocketAddr> {
         self.publish.parse().ok()
     }
 
     /// Returns the time at which the network shuts down, if any.
-    #[must_use]
     pub fn ends(&self) -> Option<TimeMs> {
         (self.ends_ms > 0).then_some(TimeMs(self.ends_ms))
     }
@@ -110,7 +107,6 @@ pub struct NodeSettings {
 
 impl NodeSettings {
     /// Returns the free space thresholds in bytes.
-    #[must_use]
     pub const fn disk_limits(&self) -> DiskLimits {
         DiskLimits {
             read_only_bytes: self.disk_read_only_mib.saturating_mul(1 << 20),
@@ -226,7 +222,6 @@ impl NativeSettings {
     pub const NONE: &'static str = "none";
 
     /// Returns whether `allow` covers another node's account. `member` is that node's name in a private mesh.
-    #[must_use]
     pub fn allows(&self, account: &AccountId, member: Option<&MemberName>) -> bool {
         self.allow.iter().any(|entry| match entry.parse::<AccountId>() {
             Ok(allowed) => allowed == *account,
@@ -285,7 +280,6 @@ pub struct LedgerSettings {
 
 impl LedgerSettings {
     /// Returns the highest protocol version that the node supports.
-    #[must_use]
     pub fn supported_version(&self) -> u64 {
         match self.protocol_version_max {
             0 => NEWEST_VERSION,
@@ -294,19 +288,16 @@ impl LedgerSettings {
     }
 
     /// Returns the age at which a block is pruned in ms, or `None` on an archive node.
-    #[must_use]
     pub const fn retention_ms(&self) -> Option<u64> {
         if self.archive { None } else { Some(self.retention_s.saturating_mul(1_000)) }
     }
 
     /// Returns the size of the state record cache in bytes: half of the block cache.
-    #[must_use]
     pub const fn records_bytes(&self) -> usize {
         self.block_cache_mib.saturating_mul(1 << 19)
     }
 
     /// Returns the database's memory limits.
-    #[must_use]
     pub const fn memory(&self) -> RocksMemory {
         RocksMemory {
             block_cache_bytes: self.block_cache_mib.saturating_mul(1 << 20),
@@ -333,13 +324,11 @@ const MAX_SHARE: u32 = 1_000_000;
 
 impl ClassShares {
     /// Returns the shares of classes A to F.
-    #[must_use]
     pub fn shares(&self) -> [u32; 6] {
         self.0
     }
 
     /// Divides `count` agents among the classes by the largest remainder method. Ties go to the earlier class.
-    #[must_use]
     pub fn counts(&self, count: u32) -> [u32; 6] {
         let total: u64 = self.0.iter().copied().map(u64::from).sum::<u64>().max(1);
         let exact = self.0.map(|share| u64::from(share) * u64::from(count));

@@ -42,9 +42,6 @@ pub struct AtomicFile {
 
 impl AtomicFile {
     /// Starts writing the file at `path`. If `path` is a symbolic link, the file that it points to is written.
-    ///
-    /// # Errors
-    /// The directory does not exist or is not writable.
     pub fn begin(path: &Path, access: Access) -> io::Result<Self> {
         let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
         let permissions = match access {
@@ -57,7 +54,6 @@ impl AtomicFile {
     }
 
     /// Returns the file to write to.
-    #[must_use]
     pub fn file(&self) -> &File {
         self.temporary.as_file()
     }
@@ -92,9 +88,6 @@ impl AtomicFile {
 }
 
 /// Writes a file, replacing any file of that name. Also updates its [`spare`] copy, if it has one.
-///
-/// # Errors
-/// The file cannot be written.
 pub fn replace(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {
     let atomic = AtomicFile::with(path, bytes, access)?;
     spare::store(path, bytes)?;
@@ -102,9 +95,6 @@ pub fn replace(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {
 }
 
 /// Deletes a file durably, and its [`spare`] copy if it has one.
-///
-/// # Errors
-/// The file does not exist or cannot be deleted.
 pub fn remove(path: &Path) -> io::Result<()> {
     spare::discard(path)?;
     fs::remove_file(path)?;
@@ -112,9 +102,6 @@ pub fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Turns [`io::ErrorKind::NotFound`] into `None`.
-///
-/// # Errors
-/// Any other error in `result`.
 pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

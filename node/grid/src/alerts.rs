@@ -133,7 +133,6 @@ pub(crate) fn read_alerts(bytes: &[u8], now: TimeMs) -> Result<Vec<DisasterAlert
 ///
 /// The result is empty once the ledger has them, so polls and restarts repeat nothing. A signal is never shortened or
 /// withdrawn, so a manual signal stays, and that of a downgraded event runs out.
-#[must_use]
 pub fn signals(
     now: TimeMs,
     alerts: &[DisasterAlert],

@@ -32,31 +32,26 @@ pub struct GridHandle {
 
 impl GridHandle {
     /// Returns a fresh, plausible reading of this node's own grid, in mg/kWh. Never returns the ledger's value.
-    #[must_use]
     pub fn live_mg_per_kwh(&self, now: TimeMs) -> Option<u64> {
         self.own()?.feed().fresh(now).map(|it| it.latest.mg_per_kwh)
     }
 
     /// Returns up to two weeks of this node's own grid, oldest first. It is empty unless the feed is fresh.
-    #[must_use]
     pub fn history(&self) -> Vec<HourlyIntensity> {
         self.own().and_then(|own| own.feed().fresh(wall()).map(|it| it.history.clone())).unwrap_or_default()
     }
 
     /// Returns this node's own zone, if it follows one.
-    #[must_use]
     pub const fn own_zone(&self) -> Option<Zone> {
         self.own_zone
     }
 
     /// Returns the provider's forecast for this node's own grid, oldest first. It is empty unless that feed is fresh.
-    #[must_use]
     pub fn forecast(&self, now: TimeMs) -> Vec<HourlyIntensity> {
         self.forecast.as_ref().and_then(|poller| poller.feed().fresh(now).cloned()).unwrap_or_default()
     }
 
     /// Returns the state of each zone's feed.
-    #[must_use]
     pub fn intensity_feeds(&self, now: TimeMs) -> Vec<IntensityFeed> {
         let state = |(zone, poller): (&Zone, &Arc<Poller<Intensities>>)| {
             let feed = poller.feed();
@@ -72,13 +67,11 @@ impl GridHandle {
     }
 
     /// Returns the current disaster alerts. The list is empty unless the node watches them and the feed is fresh.
-    #[must_use]
     pub fn disasters(&self, now: TimeMs) -> Vec<DisasterAlert> {
         self.disasters.as_ref().and_then(|poller| poller.feed().fresh(now).cloned()).unwrap_or_default()
     }
 
     /// Returns a warning for each failing feed, and for each disaster alert whose country is unknown.
-    #[must_use]
     pub fn warnings(&self, now: TimeMs) -> Vec<String> {
         let forecast = self.forecast.iter().filter_map(|poller| poller.warning(now));
         let zones = self.zones.values().filter_map(|poller| poller.warning(now)).chain(forecast);
@@ -98,7 +91,6 @@ impl GridHandle {
 
 /// Starts polling the configured feeds. Returns `None` if there are none. A key in the environment is not enough to
 /// enable a feed, so a testnet that inherits one stays offline.
-#[must_use]
 pub fn start(
     settings: &CarbonSettings,
     region: Region,

@@ -136,33 +136,28 @@ impl NodeIdentity {
 
     /// Returns the transport key as a ledger `SecretKey`. The node signs its registration with it, to prove that it
     /// owns its peer id.
-    #[must_use]
     pub fn transport_key(&self) -> SecretKey {
         SecretKey::from_seed(*self.transport_seed)
     }
 
     /// Returns the account key, which signs this node's transactions.
-    #[must_use]
     pub fn account(&self) -> SecretKey {
         SecretKey::from_seed(*self.account_seed)
     }
 
     /// Returns the validator key, which signs votes and block headers. It is used only while the node is in the
     /// validator set.
-    #[must_use]
     pub fn validator(&self) -> SecretKey {
         SecretKey::from_seed(*self.validator_seed)
     }
 
     /// Returns the encryption key for agent checkpoints. It derives from the account key, which never rotates, so old
     /// key backups can still decrypt checkpoints.
-    #[must_use]
     pub fn checkpoint_key(&self) -> Zeroizing<[u8; 32]> {
         Zeroizing::new(blake3::derive_key("mesh30k checkpoint key v1", &self.account_seed[..]))
     }
 
     /// Returns the host and agent keys, which sign heartbeat batches and receipts.
-    #[must_use]
     pub const fn host_keys(&self) -> &HostKeys {
         &self.host_keys
     }
@@ -170,9 +165,6 @@ impl NodeIdentity {
 
 /// Returns `true` if any key file in `dir` grants permissions to other users, or to its group unless
 /// `allows_group` is set.
-///
-/// # Errors
-/// Returns [`IdentityError::Io`] if the permissions cannot be read.
 pub fn are_exposed(dir: &Path, allows_group: bool) -> Result<bool, IdentityError> {
     let forbidden = if allows_group { 0o007 } else { 0o077 };
     let io = |path: &Path, source| IdentityError::Io { path: path.to_owned(), action: "checking permissions", source };
@@ -199,9 +191,6 @@ pub fn read_account_key(path: &Path) -> Result<SecretKey, IdentityError> {
 }
 
 /// Replaces the validator key in `dir`, and returns the new one.
-///
-/// # Errors
-/// Returns an [`IdentityError`] if the file cannot be written.
 pub fn renew_validator_key(dir: &Path) -> Result<SecretKey, IdentityError> {
     let path = dir.join(VALIDATOR_KEY_FILE);
     let written = mesh30k_files::replace(&path, new_seed_text()?.as_bytes(), Access::Owner);

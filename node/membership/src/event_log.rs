@@ -24,7 +24,6 @@ pub struct EventLog {
 
 impl EventLog {
     /// Creates an empty event log that counts its entries in `metrics`.
-    #[must_use]
     pub fn new(metrics: Metrics) -> Self {
         Self { changes: Arc::default(), metrics }
     }
@@ -40,7 +39,6 @@ impl EventLog {
     }
 
     /// Returns up to `limit` entries, newest first.
-    #[must_use]
     pub fn newest(&self, limit: usize) -> Vec<Change> {
         self.changes.lock().iter().take(limit).cloned().collect()
     }

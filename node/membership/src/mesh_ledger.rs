@@ -22,46 +22,25 @@ pub trait MeshLedger: Send + Sync + 'static {
     fn finals(&self) -> watch::Receiver<FinalBlockTip>;
 
     /// Returns the operators, who may freeze and thaw.
-    ///
-    /// # Errors
-    /// Fails if the ledger state cannot be read.
     fn operators(&self) -> Result<Operators, StateError>;
 
     /// Returns the active freezes.
-    ///
-    /// # Errors
-    /// Fails if the ledger state cannot be read.
     fn freezes(&self) -> Result<Vec<FreezeRecord>, StateError>;
 
     /// Returns the bars that voted thaws have left.
-    ///
-    /// # Errors
-    /// Fails if the ledger state cannot be read.
     fn freeze_bars(&self) -> Result<Vec<FreezeBar>, StateError>;
 
     /// Returns the safety policy.
-    ///
-    /// # Errors
-    /// Fails if the ledger state cannot be read.
     fn policy(&self) -> Result<Policy, StateError>;
 
     /// Returns whether a transaction is in a final block, regardless of its outcome.
-    ///
-    /// # Errors
-    /// Fails if the ledger state cannot be read.
     fn is_recorded(&self, id: &TxId) -> Result<bool, StateError>;
 
     /// Returns whether a transaction was already executed. A node started from a snapshot lacks old blocks, so it
     /// checks whether the nonce was consumed instead.
-    ///
-    /// # Errors
-    /// Fails if the ledger state cannot be read.
     fn is_past(&self, signed: &SignedTransaction) -> Result<bool, StateError>;
 
     /// Returns the validators in order of preference as time source.
-    ///
-    /// # Errors
-    /// Fails if the ledger state cannot be read.
     fn validators(&self) -> Result<Vec<NodeId>, StateError>;
 
     /// Submits a transaction to the validators at the mesh time `now`.

@@ -108,13 +108,11 @@ async fn probe(context: &ChainContext, address: &str) -> io::Result<Probe> {
 }
 
 /// Returns the `host:port` of a multiaddress, for display.
-#[must_use]
 pub fn place_of(address: &str) -> Option<String> {
     Some(Target::of(address)?.place)
 }
 
 /// Parses the socket address from a multiaddress such as `/ip4/0.0.0.0/tcp/7430`.
-#[must_use]
 pub fn socket_of(address: &str) -> Option<SocketAddr> {
     place_of(address)?.parse().ok()
 }

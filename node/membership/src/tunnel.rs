@@ -98,7 +98,6 @@ impl Tunnels {
     }
 
     /// Returns both ends of a tunnel from this node, which is `me`, to itself. It has no budget.
-    #[must_use]
     pub fn loopback(&self, me: NodeId) -> [Tunnel<DuplexStream>; 2] {
         let ends: [DuplexStream; 2] = duplex(BUFFER_BYTES).into();
         ends.map(|stream| Tunnel { stream, lease: Lease { tunnels: self.clone(), member: me, _permit: None } })
@@ -227,9 +226,6 @@ impl Lease {
 }
 
 /// Writes `bytes` after their length, and flushes them.
-///
-/// # Errors
-/// Fails if the stream was lost.
 pub async fn write_frame(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     stream.write_all(&encode(bytes)).await?;
     stream.flush().await

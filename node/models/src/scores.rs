@@ -29,7 +29,6 @@ struct Shared {
 
 impl Scores {
     /// Reads the scores in the file at `path`. A damaged file is moved aside, because a check can be repeated.
-    #[must_use]
     pub fn open(path: PathBuf) -> Self {
         let rows: Vec<ScoreRow> = private_file::load_or_move_aside(&path).unwrap_or_else(|error| {
             tracing::warn!(%error, "the scores of the models are lost; run `mesh30k model check` again");
@@ -39,13 +38,11 @@ impl Scores {
     }
 
     /// Returns all scores, the oldest first.
-    #[must_use]
     pub fn rows(&self) -> Arc<[ScoreRow]> {
         Arc::clone(&self.0.rows.lock())
     }
 
     /// Describes each recent score that is significantly worse than its baseline.
-    #[must_use]
     pub fn alerts(&self, now: TimeMs) -> Vec<String> {
         self.rows().iter().filter(|row| now.since_ms(row.checked) < ALERT_MS).filter_map(ScoreRow::regression).collect()
     }

@@ -15,9 +15,6 @@ pub const SEPARATE_SYNCS_MAX: usize = 256;
 /// Waits until `files` and their directories, up to and including `root`, are on disk. The paths start with `root`.
 ///
 /// Skips a file that no longer exists, or whose file system cannot sync it.
-///
-/// # Errors
-/// Fails if the disk does.
 pub fn sync_files(root: &Path, files: &[impl AsRef<Path>]) -> io::Result<()> {
     // An error of the whole file system may concern other files, so the separate syncs then decide.
     if files.len() > SEPARATE_SYNCS_MAX && sync_file_system(root).is_ok() {

@@ -40,7 +40,6 @@ impl SystemFiles {
     }
 
     /// Returns the lowest memory limit of this process's cgroup and its ancestors, for both cgroup versions.
-    #[must_use]
     pub fn memory_limit_bytes(&self) -> Option<u64> {
         let groups = read(&self.0, "proc/self/cgroup")?;
         let limits = groups.lines().filter_map(|line| {
@@ -57,7 +56,6 @@ impl SystemFiles {
     }
 
     /// Returns the state of the machine's own batteries. The batteries of mice and other devices do not count.
-    #[must_use]
     pub fn battery(&self) -> Option<Battery> {
         let is = |supply: &Path, file: &str, value: &str| read(supply, file).as_deref() == Some(value);
         let mut supplies = self.list("sys/class/power_supply");
@@ -71,7 +69,6 @@ impl SystemFiles {
     }
 
     /// Returns the PCI display controllers and processing accelerators of the known vendors.
-    #[must_use]
     pub fn accelerators(&self) -> Vec<Accelerator> {
         self.list("sys/bus/pci/devices").iter().filter_map(|device| self.accelerator(device)).collect()
     }

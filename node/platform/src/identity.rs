@@ -6,9 +6,6 @@ use std::{fs, io};
 use crate::{IS_LINUX, procfs, unsupported};
 
 /// Returns the id of the installed system; see `man 5 machine-id`. Cloned images share it.
-///
-/// # Errors
-/// The system has no id.
 pub fn machine_id() -> io::Result<String> {
     let text = fs::read_to_string("/etc/machine-id")?;
     let id = text.trim();

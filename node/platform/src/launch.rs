@@ -57,7 +57,6 @@ pub struct BootTimeUs(pub i64);
 
 impl BootTimeUs {
     /// Reads the clock.
-    #[must_use]
     pub fn now() -> Self {
         let time = clock_gettime(BOOT_CLOCK);
         Self(time.tv_sec * 1_000_000 + time.tv_nsec / 1_000)
@@ -70,13 +69,11 @@ impl BootTimeUs {
     }
 
     /// Returns the microseconds from `earlier` to this time. The result is negative if `earlier` is later.
-    #[must_use]
     pub const fn since_us(self, earlier: Self) -> i64 {
         self.0.saturating_sub(earlier.0)
     }
 
     /// Returns the time until this instant, or zero if it has passed.
-    #[must_use]
     pub fn remaining(self) -> Duration {
         Duration::from_micros(self.since_us(Self::now()).max(0).cast_unsigned())
     }
@@ -91,7 +88,6 @@ pub struct Window {
 
 impl Window {
     /// Returns the window from `at` until [`LATE_MAX_US`] later.
-    #[must_use]
     pub const fn opening_at(at: BootTimeUs) -> Self {
         Self { at, not_after: at.plus_us(LATE_MAX_US) }
     }
@@ -192,7 +188,6 @@ impl Launcher {
     }
 
     /// Returns a descriptor that becomes readable when the process is ready, and again if it ends.
-    #[must_use]
     pub fn events(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }

@@ -60,7 +60,6 @@ impl CpuTimes {
     }
 
     /// Returns the time for which the cores have worked, in µs.
-    #[must_use]
     pub const fn busy_us(&self) -> u64 {
         self.total.saturating_sub(self.idle).saturating_mul(TICK_MS * 1_000)
     }
@@ -80,7 +79,6 @@ impl CpuTimes {
     ///
     /// Nodes and their jobs are niced, so they do not count. The kernel does not say on whose behalf it has worked, so
     /// its time is divided in proportion to user time.
-    #[must_use]
     pub fn load_millicores(&self, before: &Self) -> Option<u32> {
         let since = |now: u64, then: u64| u128::from(now.saturating_sub(then));
         let user = since(self.user, before.user);

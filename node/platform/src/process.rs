@@ -169,15 +169,11 @@ pub fn is_hangup_ignored() -> io::Result<bool> {
 }
 
 /// Returns the effective user id of this process.
-#[must_use]
 pub fn own_uid() -> u32 {
     rustix::process::geteuid().as_raw()
 }
 
 /// Returns a path that starts this program again. On Linux, it stays valid after an update has replaced the file.
-///
-/// # Errors
-/// The system does not know the path.
 pub fn own_executable() -> io::Result<PathBuf> {
     if IS_LINUX { Ok("/proc/self/exe".into()) } else { std::env::current_exe() }
 }

@@ -21,7 +21,6 @@ pub struct Monitor {
 
 impl Monitor {
     /// Detects the hardware and takes the first readings, which include no load. `now` is on a monotonic clock.
-    #[must_use]
     pub fn new(config: &Config, now: TimeMs) -> Self {
         let sensors = Sensors::new(config.node.data_dir.clone(), now);
         let mut policy = Policy::default();
@@ -31,7 +30,6 @@ impl Monitor {
         Self { limits, sampler: Mutex::new((sensors, policy)), latest: Mutex::new(latest) }
     }
 
-    #[must_use]
     pub const fn limits(&self) -> OwnerLimits {
         self.limits
     }
@@ -49,7 +47,6 @@ impl Monitor {
     }
 
     /// Returns the latest sample.
-    #[must_use]
     pub fn latest(&self) -> Resources {
         self.latest.lock().clone()
     }

@@ -173,14 +173,12 @@ pub const ROUTE_CLASSES: [RouteClass; 5] = [
 
 impl RouteClass {
     /// Returns true if `path` starts with one of the class's prefixes.
-    #[must_use]
     pub fn has(&self, path: &str) -> bool {
         self.prefixes.iter().any(|prefix| path.starts_with(prefix))
     }
 }
 
 /// Returns the rule for a gossip topic.
-#[must_use]
 pub fn of_topic(topic: &str) -> &'static Rule {
     match topic {
         lanes::TOPIC_BLOCK => &TOPIC_BLOCK,
@@ -191,7 +189,6 @@ pub fn of_topic(topic: &str) -> &'static Rule {
 }
 
 /// Renders all rules as the Markdown table used in the documentation.
-#[must_use]
 pub fn table() -> String {
     let mut table =
         "| message | sender | max size | per minute | concurrent | cost per message |\n|---|---|---:|---:|---:|---|\n"

@@ -51,14 +51,12 @@ struct Limit {
 
 impl<K: Ord> KeyedBudget<K> {
     /// Creates a budget of `key_limit` units for each key, and `total_limit` for all keys together.
-    #[must_use]
     pub fn new(key_limit: usize, total_limit: usize) -> Self {
         let total = Limit { semaphore: Arc::new(Semaphore::new(total_limit)), units: total_limit };
         Self { key_limit, keys: Mutex::default(), total }
     }
 
     /// Creates a budget that limits only each key. Something else must bound the number of keys.
-    #[must_use]
     pub fn without_total(key_limit: usize) -> Self {
         Self::new(key_limit, Semaphore::MAX_PERMITS)
     }
@@ -92,7 +90,6 @@ impl<K: Ord> KeyedBudget<K> {
 
 impl Allowance {
     /// Returns the key's limit.
-    #[must_use]
     pub const fn limit(&self) -> usize {
         self.own.units
     }

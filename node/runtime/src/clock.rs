@@ -60,7 +60,6 @@ pub fn start_node_clock(mesh_offset_us: Option<i64>) {
 }
 
 /// Compares the node clock with the system clock, and returns whether the process must restart.
-#[must_use]
 pub fn check_system_clock() -> Option<Restart> {
     let node = NODE.get()?;
     node.update(|discipline| discipline.on_system_clock(monotonic(), system_offset_us()));
@@ -87,26 +86,22 @@ pub fn watch_certified_time(mesh_time: TimeMs, block_time: TimeMs) {
 }
 
 /// Returns whether the clock has run without a jump for long enough to delete data that seems older than `age_ms`.
-#[must_use]
 pub fn is_settled_for(age_ms: u64) -> bool {
     NODE.get().is_none_or(|node| node.discipline().is_settled_for(monotonic(), age_ms))
 }
 
 /// Returns the system clock minus [`wall_us`]. Add it to a time that another program on this machine will read.
-#[must_use]
 pub fn system_ahead_us() -> i64 {
     let ahead_us = NODE.get().map_or(0, |_| system_offset_us().saturating_sub(wall_offset_us()));
     if ahead_us.saturating_abs() > READING_MAX_US { ahead_us } else { 0 }
 }
 
 /// Like [`system_ahead_us`], but without a step that has yet to last. A validator contributes this clock to mesh time.
-#[must_use]
 pub fn debounced_ahead_us() -> i64 {
     NODE.get().map_or(0, |node| node.discipline().debounced_ahead_us())
 }
 
 /// Returns the system clock minus the boot clock, in microseconds. It changes only when the system clock is set.
-#[must_use]
 pub fn system_offset_us() -> i64 {
     let mut least_us = i64::MAX;
     for _ in 0..READING_TRIES {
@@ -121,7 +116,6 @@ pub fn system_offset_us() -> i64 {
 }
 
 /// Returns [`wall_us`] minus the boot clock.
-#[must_use]
 pub fn wall_offset_us() -> i64 {
     match NODE.get() {
         Some(node) => node.offset_us.load(Ordering::Relaxed),
@@ -137,14 +131,12 @@ fn system_us() -> i64 {
 }
 
 /// Returns the system clock in milliseconds since the Unix epoch, to compare with the times of files and programs.
-#[must_use]
 pub fn system_ms() -> u64 {
     u64::try_from(system_us() / 1_000).unwrap_or(0)
 }
 
 /// Returns the wall-clock time in microseconds since the Unix epoch, negative before 1970. It is the node clock in a
 /// node, and the system clock in other processes.
-#[must_use]
 pub fn wall_us() -> i64 {
     match NODE.get() {
         Some(node) => BootTimeUs::now().plus_us(node.offset_us.load(Ordering::Relaxed)).0,
@@ -153,21 +145,18 @@ pub fn wall_us() -> i64 {
 }
 
 /// Returns the wall-clock time in milliseconds since the Unix epoch (the unit of block time), or 0 before 1970.
-#[must_use]
 pub fn wall_ms() -> u64 {
     u64::try_from(wall_us() / 1_000).unwrap_or(0)
 }
 
 /// Returns monotonic microseconds since the first call in this process. Values from different processes are not
 /// comparable.
-#[must_use]
 pub fn monotonic_us() -> u64 {
     let start = *START.get_or_init(Instant::now);
     u64::try_from(Instant::now().saturating_duration_since(start).as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Like [`monotonic_us`], but in milliseconds, as used by the sans-IO state machines.
-#[must_use]
 pub fn monotonic() -> TimeMs {
     TimeMs(monotonic_us().div_euclid(1_000))
 }

@@ -23,7 +23,6 @@ pub struct Turn {
 
 impl FairQueue {
     /// Creates a queue for `total` units, of which one address prefix may hold or wait for `of_prefix`.
-    #[must_use]
     pub fn new(total: u32, of_prefix: u32) -> Self {
         Self { peers: KeyedBudget::without_total(1), prefixes: KeyedBudget::new(of_prefix as usize, total as usize) }
     }

@@ -48,13 +48,11 @@ pub struct Hubs(watch::Sender<HubState>);
 
 impl Hubs {
     /// Returns whether this node is an ordinary node of a public network.
-    #[must_use]
     pub fn is_ordinary(&self) -> bool {
         self.0.borrow().is_ordinary
     }
 
     /// Returns the connected hubs, best first. The list is empty unless this node is ordinary.
-    #[must_use]
     pub fn connected(&self) -> Vec<Hub> {
         let state = self.0.borrow();
         let mut hubs = state.connected.clone();
@@ -63,13 +61,11 @@ impl Hubs {
     }
 
     /// Returns the node ids of [`Self::connected`].
-    #[must_use]
     pub fn nodes(&self) -> Vec<NodeId> {
         self.connected().iter().map(|hub| hub.node).collect()
     }
 
     /// Returns the peer ids of [`Self::connected`].
-    #[must_use]
     pub fn peers(&self) -> Vec<PeerId> {
         self.connected().iter().map(|hub| hub.peer).collect()
     }
@@ -86,13 +82,11 @@ impl Hubs {
     }
 
     /// Subscribes to changes of the role, and of the connected hubs or their order.
-    #[must_use]
     pub fn changes(&self) -> watch::Receiver<HubState> {
         self.0.subscribe()
     }
 
     /// Returns whether this ordinary node is behind, and is now trying a source of blocks other than its hubs.
-    #[must_use]
     pub fn is_searching(&self) -> bool {
         self.0.borrow().is_searching
     }

@@ -14,13 +14,11 @@ pub fn decode<T: BorshDeserialize + BorshSerialize>(inbound: &mut Inbound) -> Op
 }
 
 /// Classifies the error of a lane's message.
-#[must_use]
 pub fn cause(error: &CodecError) -> Undecodable {
     if error.is_unknown_variant() { Undecodable::Unknown } else { Undecodable::Malformed }
 }
 
 /// Returns the verdict on gossip that cannot be decoded. It is never relayed, but only `Reject` penalises the sender.
-#[must_use]
 pub fn gossip_verdict(error: &CodecError) -> ValidationResult {
     tracing::debug!(is_unknown_variant = error.is_unknown_variant(), "cannot decode a gossip message");
     if error.is_unknown_variant() { ValidationResult::Ignore } else { ValidationResult::Reject }

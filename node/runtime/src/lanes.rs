@@ -82,7 +82,6 @@ pub const TOPIC_SUMMARY: &str = "summary";
 pub const TOPIC_SECTOR_PREFIX: &str = "sector/";
 
 /// Returns the topic that carries one sector's registry deltas and leases.
-#[must_use]
 pub fn topic_sector(sector: SectorId) -> String {
     format!("{TOPIC_SECTOR_PREFIX}{}", sector.0)
 }

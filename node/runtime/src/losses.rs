@@ -27,7 +27,6 @@ pub fn record(dir: &Path, loss: &str) {
 }
 
 /// Returns a warning with the newest loss, if the list has any.
-#[must_use]
 pub fn warning(dir: &Path) -> Option<String> {
     let advice = format!("read {FILE} in the node's data directory, and then delete it");
     match read(&dir.join(FILE)) {

@@ -6,7 +6,6 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 const WANTED: [u64; 2] = [1 << 20, 10_240];
 
 /// Returns the number of file descriptors that the process may have open.
-#[must_use]
 pub fn limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }

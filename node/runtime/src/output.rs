@@ -44,9 +44,6 @@ pub struct Lines(SyncSender<Message>);
 
 impl Lines {
     /// Starts a writer thread on a duplicate of the file descriptor of `stream`.
-    ///
-    /// # Errors
-    /// Fails if the descriptor cannot be duplicated or the thread cannot be spawned.
     pub fn to(stream: impl AsFd) -> io::Result<Self> {
         // Use a separate `File`: std's stdout and stderr have locks, which a blocked writer would hold forever.
         Self::begin(File::from(stream.as_fd().try_clone_to_owned()?))

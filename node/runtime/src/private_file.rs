@@ -41,9 +41,6 @@ pub fn load<T: DeserializeOwned + Default>(path: &Path) -> Result<T, FileError> 
 
 /// Like [`load`], for a caller that starts again with an empty value after an error. An unreadable file is renamed to
 /// `NAME.damaged`, so that the next [`save`] does not destroy it.
-///
-/// # Errors
-/// The file cannot be read or parsed.
 pub fn load_or_move_aside<T: DeserializeOwned + Default>(path: &Path) -> Result<T, FileError> {
     load(path).map_err(|error| match fs::rename(path, path.with_added_extension("damaged")) {
         Ok(()) => FileError { action: "read (it now has the suffix .damaged)", ..error },
@@ -52,9 +49,6 @@ pub fn load_or_move_aside<T: DeserializeOwned + Default>(path: &Path) -> Result<
 }
 
 /// Writes `value` as JSON with [`replace`].
-///
-/// # Errors
-/// The value cannot be serialised, or the file cannot be written.
 pub fn save(path: &Path, value: &impl Serialize) -> Result<(), FileError> {
     replace(path, &serde_json::to_vec_pretty(value).map_err(|error| FileError::unwritten(path, error.into()))?)
 }

@@ -53,9 +53,6 @@ pub struct Roster {
 
 impl Roster {
     /// Reads the topology from the ledger state.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn read(state: &dyn StateRead) -> Result<Self, StateError> {
         let mut roster = Self { kind: query::network_kind(state)?, ..Self::default() };
         for record in query::nodes(state)? {
@@ -126,32 +123,27 @@ impl Roster {
     }
 
     /// Returns the node that has the given peer id.
-    #[must_use]
     pub fn node_of(&self, peer: &PeerId) -> Option<NodeId> {
         self.by_peer.get(peer).copied()
     }
 
     /// Returns whether a node was deregistered. It is `false` for a node that this roster does not know yet.
-    #[must_use]
     pub fn is_removed(&self, node: NodeId) -> bool {
         node < self.next_node && !self.nodes.contains_key(&node)
     }
 
     /// Returns the peer id of a node.
-    #[must_use]
     pub fn peer_of(&self, node: NodeId) -> Option<PeerId> {
         self.nodes.get(&node).map(|node| node.peer)
     }
 
     /// Returns true if other nodes can dial `node` directly.
-    #[must_use]
     pub fn is_reachable(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.record.service.is_reachable)
     }
 
     /// Returns true if other nodes can depend on a connection to `node`. That needs a reachable node, except in a private
     /// mesh, where all members stay connected.
-    #[must_use]
     pub fn is_connectable(&self, node: NodeId) -> bool {
         self.is_reachable(node) || (self.kind.is_membership_closed() && self.nodes.contains_key(&node))
     }
@@ -169,7 +161,6 @@ impl Roster {
 
     /// Returns the sectors that `node` replicates in full. These are its own sector, its agents' sectors and the
     /// sectors in which it votes.
-    #[must_use]
     pub fn sectors_replicated_by(&self, node: NodeId) -> BTreeSet<SectorId> {
         let own = self.nodes.get(&node).and_then(|node| node.record.sector);
         let hosted = self.hosted_by(node).map(|agent| agent.cluster.sector);
@@ -178,7 +169,6 @@ impl Roster {
 }
 
 /// Derives the peer id from a transport key stored on the ledger.
-#[must_use]
 pub fn peer_of(transport_key: &[u8]) -> Option<PeerId> {
     let key: [u8; 32] = transport_key.try_into().ok()?;
     mesh30k_p2p::peer_id_of(&key).ok()
@@ -194,7 +184,6 @@ pub struct SharedRoster {
 
 impl SharedRoster {
     /// Returns the latest roster.
-    #[must_use]
     pub fn load(&self) -> Arc<Roster> {
         self.roster.load_full()
     }
@@ -210,20 +199,17 @@ impl SharedRoster {
     }
 
     /// Returns the current validators.
-    #[must_use]
     pub fn validators(&self) -> Arc<BTreeSet<NodeId>> {
         self.validators.load_full()
     }
 
     /// Returns whether a node may be switched off without concern to others. With open membership, that holds for every
     /// node but the validators.
-    #[must_use]
     pub fn may_be_absent(&self, node: NodeId) -> bool {
         matches!(self.role_of(node), Some(Role::Hub | Role::Ordinary))
     }
 
     /// Returns the role of a node, or `None` if it is not registered or the mesh is private.
-    #[must_use]
     pub fn role_of(&self, node: NodeId) -> Option<Role> {
         let roster = self.roster.load();
         let role = if self.validators.load().contains(&node) {
@@ -237,13 +223,11 @@ impl SharedRoster {
     }
 
     /// Returns this node's hubs.
-    #[must_use]
     pub const fn hubs(&self) -> &Hubs {
         &self.hubs
     }
 
     /// Returns a lookup that the network layer uses to classify peers as validator, member or unregistered.
-    #[must_use]
     pub fn classifier(&self) -> PeerClassifier {
         let shared = self.clone();
         PeerClassifier::new(move |peer| match shared.roster.load().node_of(peer) {

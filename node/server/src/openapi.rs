@@ -26,7 +26,6 @@ const ABOUT: &str = "The local HTTP API of a mesh30k node. Amounts are integers 
      OpenAI specifications and are not described here.";
 
 /// Returns the OpenAPI description that `GET /v1/openapi.json` serves.
-#[must_use]
 pub fn description() -> Value {
     let Routes { list, .. } = routes();
     let description = generate::in_context(|context| describe(&list, context));

@@ -35,9 +35,6 @@ pub struct ServeError(#[from] io::Error);
 
 /// Serves the API on `listener` until `shutdown` is cancelled. `mesh30k_config::bind` ensures that the address is a
 /// loopback address.
-///
-/// # Errors
-/// Returns [`ServeError`] if the listener cannot be used.
 pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: CancellationToken) -> Result<(), ServeError> {
     let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
     let access = state.access().clone();

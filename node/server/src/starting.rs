@@ -33,9 +33,6 @@ struct Inner {
 
 impl Starting {
     /// Serves on a clone of `listener` until [`Self::is_over`] is called.
-    ///
-    /// # Errors
-    /// Fails if the listener cannot be used.
     pub fn serve(listener: &TcpListener, hosts: AllowedHosts, step: &str) -> io::Result<Self> {
         let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
         let over = CancellationToken::new();

@@ -108,7 +108,6 @@ pub struct ApiState(Arc<ApiParts>, RankingCache, Arc<Mutex<UsageWindow>>, Summar
 
 impl ApiState {
     /// Creates the state from its parts.
-    #[must_use]
     pub fn new(parts: ApiParts) -> Self {
         Self(Arc::new(parts), RankingCache::default(), Arc::default(), SummaryCache::default())
     }

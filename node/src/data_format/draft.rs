@@ -28,7 +28,6 @@ pub struct Draft {
 
 impl Draft {
     /// Returns the data directory, which has the old format. A step must not write to it.
-    #[must_use]
     pub fn old_dir(&self) -> &Path {
         &self.dir
     }

@@ -41,7 +41,6 @@ pub enum FormatError {
 
 impl FormatError {
     /// Returns whether repeating the command cannot help, so that a service manager should not restart the node.
-    #[must_use]
     pub fn is_permanent(&self) -> bool {
         match self {
             Self::Newer { .. } | Self::Older { .. } | Self::Interrupted { .. } | Self::Unversioned { .. } => true,

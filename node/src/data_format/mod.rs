@@ -64,9 +64,6 @@ pub fn open(dir: &Path) -> Result<DataDir, FormatError> {
 }
 
 /// Records that the files in `dir` have this version.
-///
-/// # Errors
-/// [`FormatError::Io`].
 pub fn record(dir: &Path, version: usize) -> Result<(), FormatError> {
     marker::write(dir, version, &|| {}).map_err(|source| FormatError::Io { path: dir.to_owned(), source })
 }

@@ -50,9 +50,6 @@ impl Batch {
     }
 
     /// Sets the value of a key to the JSON of `value`.
-    ///
-    /// # Errors
-    /// The value has no JSON form.
     pub fn put_json(&mut self, table: Table, key: &[u8], value: &impl Serialize) -> Result<(), StoreError> {
         let json = serde_json::to_vec(value).map_err(StoreError::Unencodable)?;
         self.changes.push((table.key(key), Some(json)));

@@ -31,7 +31,6 @@ pub struct LogReader {
 
 impl Log {
     /// Returns the start of the log `id`, which has at most 255 bytes. Nothing is read or written yet.
-    #[must_use]
     pub fn new(store: &Store, table: Table, id: &[u8]) -> Self {
         let prefix = [&[u8::try_from(id.len()).unwrap_or(u8::MAX)], id].concat();
         Self { store: store.clone(), table, prefix, records: 0, bytes: 0 }
@@ -50,9 +49,6 @@ impl Log {
     }
 
     /// Returns the ids of all logs of a table.
-    ///
-    /// # Errors
-    /// The store cannot be read.
     pub fn ids(store: &Store, table: Table) -> Result<Vec<Vec<u8>>, StoreError> {
         let mut ids = Vec::new();
         let mut from = Vec::new();
@@ -65,25 +61,21 @@ impl Log {
     }
 
     /// Returns the number of records before this end.
-    #[must_use]
     pub const fn records(&self) -> u64 {
         self.records
     }
 
     /// Returns the size of the JSON of those records.
-    #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// Returns the store that has this log.
-    #[must_use]
     pub const fn store(&self) -> &Store {
         &self.store
     }
 
     /// Returns a reader of the records after this end.
-    #[must_use]
     pub fn read(&self) -> LogReader {
         LogReader {
             log: self.clone(),
@@ -92,9 +84,6 @@ impl Log {
     }
 
     /// Appends all of the records or none, as [`Store::write`] does.
-    ///
-    /// # Errors
-    /// A record has no JSON form, or the store cannot be written.
     pub fn append<T: Serialize>(&mut self, records: &[T]) -> Result<(), StoreError> {
         let mut batch = Batch::default();
         let end = self.stage(&mut batch, records)?;
@@ -104,9 +93,6 @@ impl Log {
     }
 
     /// Adds records to a batch, and returns the end that the log has once that batch is written.
-    ///
-    /// # Errors
-    /// A record has no JSON form.
     pub fn stage<T: Serialize>(&self, batch: &mut Batch, records: &[T]) -> Result<Self, StoreError> {
         let mut end = self.clone();
         for record in records {
@@ -119,9 +105,6 @@ impl Log {
     }
 
     /// Adds the deletion of all stored records to a batch, and returns the start of the log.
-    ///
-    /// # Errors
-    /// The store cannot be read.
     pub fn stage_deletion(&self, batch: &mut Batch) -> Result<Self, StoreError> {
         for entry in self.store.scan(self.table, &self.prefix) {
             batch.delete(self.table, &entry?.0);
@@ -142,17 +125,11 @@ impl Log {
     }
 
     /// Atomically deletes all stored records. Their bytes stay in the files until a compaction.
-    ///
-    /// # Errors
-    /// The store cannot be read or written.
     pub fn delete(&mut self) -> Result<(), StoreError> {
         self.replace::<()>(&[])
     }
 
     /// Removes the bytes of deleted records from the store's files, and makes the deletion durable. This is slow.
-    ///
-    /// # Errors
-    /// The store cannot be written.
     pub fn purge(&self) -> Result<(), StoreError> {
         self.store.sync()?;
         self.store.compact(self.table, &self.key(0), &self.key(u64::MAX))
@@ -197,13 +174,11 @@ impl LogReader {
     }
 
     /// Returns the error for a last record that the caller cannot accept in its place.
-    #[must_use]
     pub const fn misplaced(&self) -> StoreError {
         StoreError::MisplacedRecord { number: self.log.records.saturating_sub(1) }
     }
 
     /// Returns the end of the records that have been read. Append there only after reading all of them.
-    #[must_use]
     pub const fn end(&self) -> &Log {
         &self.log
     }

@@ -68,9 +68,6 @@ enum Health {
 impl Store {
     /// Opens or creates the store of a data directory, which the caller has locked. Repairs a damaged store, and adds
     /// that to the directory's list of losses.
-    ///
-    /// # Errors
-    /// The files cannot be read or written.
     pub fn open(data_dir: &Path) -> Result<Self, StoreError> {
         let path = data_dir.join(DIR);
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&path);
@@ -97,9 +94,6 @@ impl Store {
 
     /// Opens a snapshot of the store of a node that may be running, and changes no file. Returns `None` if the node has
     /// never created its store.
-    ///
-    /// # Errors
-    /// The store is damaged or cannot be read.
     pub fn open_read_only(data_dir: &Path) -> Result<Option<Self>, StoreError> {
         let path = data_dir.join(DIR);
         let mut verified = database::verify(&path);
@@ -123,7 +117,6 @@ impl Store {
     }
 
     /// Returns the current epoch. Nothing that was written and synced in this epoch is lost.
-    #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.0.epoch
     }
@@ -153,9 +146,6 @@ impl Store {
 
     /// Waits until all earlier writes survive a power loss. Concurrent callers share one sync, and writes continue
     /// meanwhile.
-    ///
-    /// # Errors
-    /// The disk is full or has failed.
     pub fn sync(&self) -> Result<(), StoreError> {
         self.0.sync()
     }
@@ -170,9 +160,6 @@ impl Store {
     }
 
     /// Returns the value of a key.
-    ///
-    /// # Errors
-    /// The store cannot be read.
     pub fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.0.read(|db| db.get(table.key(key)))
     }
@@ -205,9 +192,6 @@ impl Store {
 
     /// Copies all tables but [`Table::Results`] to a new store in the directory `data_dir`. The copy has its own epoch,
     /// because the original may change afterwards.
-    ///
-    /// # Errors
-    /// The store cannot be read, or the copy cannot be written.
     pub fn back_up_to(&self, data_dir: &Path) -> Result<(), StoreError> {
         let copy = Self::open(data_dir)?;
         let mut from = vec![Table::Results as u8 + 1];

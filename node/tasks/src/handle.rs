@@ -180,43 +180,36 @@ impl TaskHandle {
     }
 
     /// Returns the handle through which clients store the inputs of their tasks.
-    #[must_use]
     pub fn uploads(&self) -> &Uploads {
         &self.tasks.context().uploads
     }
 
     /// Returns what all work that this node requests has in common.
-    #[must_use]
     pub fn context(&self) -> &Arc<Context> {
         self.tasks.context()
     }
 
     /// Returns the side that serves other nodes.
-    #[must_use]
     pub const fn host(&self) -> &Arc<Host> {
         &self.host
     }
 
     /// Returns the tunnels into and out of native jobs.
-    #[must_use]
     pub const fn tunnels(&self) -> &Arc<JobTunnels> {
         &self.tunnels
     }
 
     /// Returns the part of the history that has the model calls.
-    #[must_use]
     pub const fn call_log(&self) -> &CallLog {
         &self.calls
     }
 
     /// Returns the tasks and model calls of the spending token `viewer`, or all of them for `None`.
-    #[must_use]
     pub fn history(&self, viewer: Option<TokenId>) -> History {
         History { tasks: Arc::clone(&self.tasks), calls: self.calls.clone(), viewer }
     }
 
     /// Returns the tasks that this node remembers, ordered by id.
-    #[must_use]
     pub fn list(&self) -> Vec<Task> {
         self.tasks.list()
     }
@@ -230,44 +223,32 @@ impl TaskHandle {
     }
 
     /// Returns the parts that this node has most recently delivered as a host, newest first.
-    #[must_use]
     pub fn hosted(&self) -> Vec<HostedPart> {
         self.host.deliveries()
     }
 
     /// Returns the machine's latest readings, the owner's limits, and what this node offers to other nodes.
-    #[must_use]
     pub fn resources(&self) -> Resources {
         let resources = self.services.resources.latest();
         Resources { offer: self.machine().restrict(resources.offer), ..resources }
     }
 
     /// Returns the handle with which the owner controls the jobs on this machine.
-    #[must_use]
     pub fn machine(&self) -> Machine {
         Machine { executor: Arc::clone(&self.executor), host: Arc::clone(&self.host) }
     }
 
     /// Returns the resources and the jobs of each member, or only of this node on a public network. It takes up to 1 s.
-    ///
-    /// # Errors
-    /// Fails if the ledger's state cannot be read.
     pub async fn pool(&self) -> Result<PoolUsage, StateError> {
         self.pool.usage().await
     }
 
     /// Asks the members for their data sets, and which of `paths` their jobs find. It takes up to 2 s.
-    ///
-    /// # Errors
-    /// Fails if the ledger's state cannot be read.
     pub async fn search_data(&self, paths: &[String]) -> Result<Vec<MemberData>, StateError> {
         self.pool.search_data(paths).await
     }
 
     /// Returns the shared contexts of the agents on `host`, or on this node. It takes up to 2 s.
-    ///
-    /// # Errors
-    /// Fails if the host does not answer.
     pub async fn contexts(&self, host: Option<NodeId>) -> Result<Vec<ContextRow>, Failure> {
         self.contexts.rows_of(host.unwrap_or_else(|| self.services.me())).await
     }
@@ -278,15 +259,11 @@ impl TaskHandle {
     }
 
     /// Checks who may run native jobs on this machine, and what it can offer them.
-    ///
-    /// # Errors
-    /// Fails if the ledger's state cannot be read.
     pub async fn native_findings(&self) -> Result<Vec<Finding>, StateError> {
         native_findings(&self.services).await
     }
 
     /// Returns what a spending token is charged in advance for a task that may cost `max_cost`.
-    #[must_use]
     pub fn token_charge(&self, max_cost: Uftns) -> Uftns {
         self.services.token_charge(max_cost)
     }
@@ -300,30 +277,22 @@ impl TaskHandle {
     }
 
     /// Asks the hosts that a task would survey for their current rates and load. It takes up to 2 s.
-    ///
-    /// # Errors
-    /// Fails if the ledger cannot be read.
     pub async fn quotes(&self) -> Result<QuotesAnswer, TaskError> {
         let own = self.host.offer(self.services.me().into(), OfferFor::Wasm(BlobRef::of(b"")), Vec::new()).await;
         self.tasks.quotes(&own).await
     }
 
     /// Returns what an estimate of a task needs to know about the hosts. It takes up to 2 s.
-    ///
-    /// # Errors
-    /// Fails if the ledger cannot be read.
     pub async fn outlook(&self) -> Result<Outlook, TaskError> {
         Ok(self.tasks.context().outlook(&self.quotes().await?.quotes)?)
     }
 
     /// Returns the cached result for a job's hash, with the run that produced it. Its output may have been evicted.
-    #[must_use]
     pub fn cached(&self, job: &Hash) -> Option<PartResult> {
         self.tasks.context().cached(job)
     }
 
     /// Returns the account that pays for tasks by default.
-    #[must_use]
     pub fn account(&self) -> AccountId {
         self.services.account()
     }

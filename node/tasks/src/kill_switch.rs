@@ -26,9 +26,6 @@ impl KillSwitch {
     }
 
     /// Checks that an agent may work.
-    ///
-    /// # Errors
-    /// Returns the freeze or the denial that stops it.
     pub fn check_agent(&self, agent: AgentId) -> Result<(), PlacementError> {
         let mesh = &self.mesh;
         let roster = mesh.roster();
@@ -40,7 +37,6 @@ impl KillSwitch {
     }
 
     /// Returns whether this node knows of a freeze that covers an agent, which may be on any host.
-    #[must_use]
     pub fn is_frozen(&self, agent: AgentId) -> bool {
         self.freeze_of(Some(agent)).is_some()
     }
@@ -102,9 +98,6 @@ impl KillSwitch {
     }
 
     /// Checks that a module, or the skill that the hash stands for, is allowed.
-    ///
-    /// # Errors
-    /// Returns its denial.
     pub fn check_module(&self, module: Hash) -> Result<(), PlacementError> {
         let denial = self.mesh.freezes().view().policy().of_module(module);
         denial.map_or(Ok(()), |denial| Err(PlacementError::Denied(denial)))

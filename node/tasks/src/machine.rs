@@ -32,7 +32,6 @@ pub struct Machine {
 
 impl Machine {
     /// Returns the jobs, and the progress of a drain.
-    #[must_use]
     pub fn jobs(&self) -> JobList {
         // These reads follow the stages of a job's life, so a job that advances in between is still seen.
         let is_draining = self.executor.is_draining();
@@ -49,7 +48,6 @@ impl Machine {
     }
 
     /// Returns whether [`Self::save_checkpoints`] has anything to do.
-    #[must_use]
     pub fn has_jobs_with_checkpoints(&self) -> bool {
         self.executor.job_table.has_jobs_with_checkpoints()
     }
@@ -90,7 +88,6 @@ impl Machine {
     }
 
     /// Returns the data sets that the owner has added, including those whose directory is gone.
-    #[must_use]
     pub fn data_sets(&self) -> Vec<DataSet> {
         self.executor.data_sets.list()
     }
@@ -112,7 +109,6 @@ impl Machine {
     }
 
     /// Returns the most that a model can ever get here.
-    #[must_use]
     pub fn model_limits(&self) -> ModelLimits {
         self.executor.model_limits()
     }
@@ -128,7 +124,6 @@ impl Machine {
     }
 
     /// Returns a warning while the node is draining.
-    #[must_use]
     pub fn drain_finding(&self) -> Option<Finding> {
         let finding = Severity::Warn.of(FindingKind::Draining, "this node is draining, and takes no new jobs");
         self.executor.is_draining().then(|| finding.with_remedy("to take jobs again, run `mesh30k node resume`"))

@@ -39,9 +39,6 @@ pub trait Owner: Sync {
 }
 
 /// Runs a payer to its end, and returns the value of [`Action::Finish`].
-///
-/// # Errors
-/// Returns the failure with which the payer gives up.
 pub async fn drive(mut payer: Payer, services: &Services, owner: &dyn Owner) -> Result<TxId, Failure> {
     loop {
         if owner.is_cancelling() {

@@ -81,25 +81,21 @@ pub struct Services {
 
 impl Services {
     /// Returns this node's id.
-    #[must_use]
     pub fn me(&self) -> NodeId {
         self.mesh.me()
     }
 
     /// Returns the node's own account.
-    #[must_use]
     pub fn account(&self) -> AccountId {
         self.ledger.wallet().account()
     }
 
     /// Returns the handle for tunnels to other members.
-    #[must_use]
     pub fn tunnels(&self) -> Tunnels {
         Tunnels { ledger: self.ledger.reader().clone(), control: self.control.clone(), shutdown: self.shutdown.clone() }
     }
 
     /// Returns the kind of the network.
-    #[must_use]
     pub fn kind(&self) -> NetworkKind {
         self.ledger.reader().genesis().kind()
     }
@@ -118,21 +114,16 @@ impl Services {
     }
 
     /// Looks up a node in the roster.
-    #[must_use]
     pub fn node(&self, id: NodeId) -> Option<NodeRecord> {
         self.ledger.reader().roster().nodes.get(&id).map(|node| node.record.clone())
     }
 
     /// Returns whether a node was removed from a private mesh, but stays connected until it is replaced as a validator.
-    ///
-    /// # Errors
-    /// Fails if the ledger cannot be read.
     pub fn is_leaving(&self, id: NodeId) -> Result<bool, Failure> {
         Ok(self.ledger.reader().is_leaving(id)?)
     }
 
     /// Returns whether a receipt has valid signatures of the host and the agent that it names.
-    #[must_use]
     pub fn is_signed(&self, receipt: &TaskReceipt) -> bool {
         let context = self.ledger.reader().context();
         let roster = self.ledger.reader().roster();
@@ -153,16 +144,12 @@ impl Services {
     }
 
     /// Returns a fresh reading of this machine's grid in mg of CO2e per kWh, if it has a feed.
-    #[must_use]
     pub fn live_mg_per_kwh(&self) -> Option<u64> {
         self.grid.as_ref()?.live_mg_per_kwh(now())
     }
 
     /// Returns a host's location, grid intensity and attested renewable share, as the ledger would apply them. Only a
     /// private mesh uses the host's own `reading`.
-    ///
-    /// # Errors
-    /// Fails if the ledger cannot be read.
     pub fn power(&self, host: &NodeRecord, reading: Option<u64>) -> Result<(Location, Intensity, u32), StateError> {
         let location = self.ledger.reader().read(|state| query::location(state, host))?;
         let intensity = match reading.filter(|_| self.kind().trusts_reports()) {
@@ -173,7 +160,6 @@ impl Services {
     }
 
     /// Estimates a part's footprint as the ledger would. Returns `None` if the host is unknown or the state is unreadable.
-    #[must_use]
     pub fn footprint(
         &self,
         energy_mj: u64,
@@ -189,7 +175,6 @@ impl Services {
 }
 
 /// Returns the time on the system clock.
-#[must_use]
 pub fn now() -> TimeMs {
     TimeMs(clock::wall_ms())
 }

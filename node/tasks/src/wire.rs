@@ -376,7 +376,6 @@ pub enum DeliveredOutput {
 
 impl Delivery {
     /// Returns the signed report.
-    #[must_use]
     pub fn receipt(&self) -> Option<TaskReceipt> {
         let (host_signature, agent_signature) = self.signatures?;
         Some(TaskReceipt { report: self.report, host_signature, agent_signature })
@@ -385,7 +384,6 @@ impl Delivery {
 
 impl DeliveredOutput {
     /// Returns the size in bytes, which is also the size of the decrypted archive.
-    #[must_use]
     pub const fn size(&self) -> u64 {
         match self {
             Self::Inline(bytes) => bytes.len() as u64,
@@ -394,7 +392,6 @@ impl DeliveredOutput {
     }
 
     /// Returns the hash of the bytes as they are delivered.
-    #[must_use]
     pub fn hash(&self) -> Hash {
         match self {
             Self::Inline(bytes) => Hash::of(bytes),

@@ -128,9 +128,6 @@ pub struct Tokens {
 }
 
 /// Generates a random token.
-///
-/// # Errors
-/// Fails if the system has no source of randomness.
 pub fn fresh() -> Result<String, TokenError> {
     let mut bytes = [0; SECRET_BYTES];
     getrandom::fill(&mut bytes).map_err(TokenError::Randomness)?;
@@ -138,13 +135,11 @@ pub fn fresh() -> Result<String, TokenError> {
 }
 
 /// Returns whether `text` contains something that has the format of an API token.
-#[must_use]
 pub fn contains_token(text: &str) -> bool {
     text.split(PREFIX).skip(1).any(|rest| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2 * SECRET_BYTES)
 }
 
 /// Returns the hash by which a token is stored and compared.
-#[must_use]
 pub fn id_of(token: &str) -> TokenId {
     Hash::of(token.as_bytes())
 }
@@ -184,9 +179,6 @@ fn load_spenders(folder: &Path, store: &Store) -> Result<Spenders, TokenError> {
 impl Tokens {
     /// Loads the tokens from `folder`, and their spending from `store`. Creates a new owner token if none is stored, or
     /// if the stored one is for an API address other than `api`.
-    ///
-    /// # Errors
-    /// Returns [`TokenError`] if a token file or the store cannot be read or written.
     pub fn open(folder: &Path, store: Store, api: SocketAddr) -> Result<Self, TokenError> {
         let path = folder.join(OWNER_TOKEN_FILE);
         let owner = match private_file::load::<Option<OwnerToken>>(&path)? {
@@ -212,19 +204,16 @@ impl Tokens {
         })
     }
 
-    #[must_use]
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
     /// Returns whether `token` is the owner token.
-    #[must_use]
     pub fn is_owner(&self, token: &str) -> bool {
         id_of(token) == self.owner
     }
 
     /// Returns whether `token` is a login token that has not expired.
-    #[must_use]
     pub fn is_login(&self, token: &str, now: TimeMs) -> bool {
         let id = id_of(token);
         // A login that a wrong clock has postdated would stay valid for too long.
@@ -235,9 +224,6 @@ impl Tokens {
     }
 
     /// Creates a login token.
-    ///
-    /// # Errors
-    /// Returns [`TokenError`] if the token cannot be generated or saved.
     pub fn log_in(&self, now: TimeMs) -> Result<LoginAnswer, TokenError> {
         let login = LoginAnswer { token: fresh()?, expires: now.plus_ms(LOGIN_MS) };
         let mut logins = self.logins.lock();
@@ -260,7 +246,6 @@ impl Tokens {
     }
 
     /// Returns the id of `token` if it is a spending token.
-    #[must_use]
     pub fn spender(&self, token: &str) -> Option<TokenId> {
         let id = match token.split_once('/') {
             Some((secret, member)) if id_of(secret) == id_of(&self.member_secret) => {
@@ -273,31 +258,26 @@ impl Tokens {
 
     /// Returns the bearer token that the node adds to the requests of an authenticated member, if the owner has added
     /// a token for it.
-    #[must_use]
     pub fn bearer_of_member(&self, member: NodeId) -> Option<String> {
         self.job_rights(id_of_member(member)).map(|_| format!("{}/{}", self.member_secret, member.0))
     }
 
     /// Returns the bearer token that the node adds to the model calls of a person's jobs. `None` stands for the owner.
-    #[must_use]
     pub fn bearer_of_jobs(&self, submitter: Option<TokenId>) -> String {
         format!("{}{JOBS_SEPARATOR}{}", self.member_secret, submitter.unwrap_or(Hash::ZERO))
     }
 
     /// Returns whether `token` is from [`Self::bearer_of_jobs`].
-    #[must_use]
     pub fn is_of_jobs(&self, token: &str) -> bool {
         token.split_once(JOBS_SEPARATOR).is_some_and(|(secret, _)| id_of(secret) == id_of(&self.member_secret))
     }
 
     /// Returns a spending token's name, limit and amount spent.
-    #[must_use]
     pub fn row(&self, id: TokenId) -> Option<TokenRow> {
         self.spenders.lock().get(&id).map(Spender::row)
     }
 
     /// Returns the job rights of a token, unless it has none or is revoked.
-    #[must_use]
     pub fn job_rights(&self, id: TokenId) -> Option<JobRights> {
         let row = self.row(id)?;
         // By default, only the disk limits a member's inputs, as it does when that member sends jobs directly.
@@ -306,7 +286,6 @@ impl Tokens {
     }
 
     /// Returns all spending tokens, sorted by name.
-    #[must_use]
     pub fn rows(&self) -> Vec<TokenRow> {
         let mut rows: Vec<TokenRow> = self.spenders.lock().values().map(Spender::row).collect();
         rows.sort_by_key(|row| row.name);
@@ -337,7 +316,6 @@ impl Tokens {
     }
 
     /// Returns the id of an attached agent's spending limit. No secret has this id.
-    #[must_use]
     pub fn of_agent(name: AgentName) -> TokenId {
         Hash::derive("mesh30k agent spending v1", &[name.as_str().as_bytes()])
     }
@@ -441,9 +419,6 @@ impl Tokens {
 
     /// Refunds a task's advance, less its `cost`. Does nothing if that has been done, or if the token is revoked. The
     /// caller syncs the store.
-    ///
-    /// # Errors
-    /// Fails if the store cannot be written.
     pub fn settle_task(&self, id: TokenId, task: Hash, cost: Uftns) -> Result<(), TokenError> {
         let settled = self.spend(id, Batch::default(), |spender| {
             spender.spending.settle(&task, cost);

@@ -29,27 +29,23 @@ pub struct AgentName([u8; NAME_BYTES_MAX]);
 pub struct NameError;
 
 impl AgentName {
-    #[must_use]
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or_default().trim_end_matches('\0')
     }
 
     /// Returns the name of the token with which `member` submits tasks through another member's node.
-    #[must_use]
     pub fn of_member(member: NodeId) -> Self {
         let mut bytes = format!("{MEMBER_PREFIX}{}", member.0).into_bytes().into_iter();
         Self(std::array::from_fn(|_| bytes.next().unwrap_or(0)))
     }
 
     /// The inverse of [`Self::of_member`].
-    #[must_use]
     pub fn member(self) -> Option<NodeId> {
         let member = NodeId(self.as_str().strip_prefix(MEMBER_PREFIX)?.parse().ok()?);
         (Self::of_member(member) == self).then_some(member)
     }
 
     /// Returns `true` if a name may contain this character.
-    #[must_use]
     pub const fn allows(letter: char) -> bool {
         letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_' | ':' | '-')
     }

@@ -41,7 +41,6 @@ pub struct BlobRef {
 
 impl BlobRef {
     /// Returns the name of `bytes`.
-    #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         Self { hash: Hash::of(bytes), size: bytes.len() as u64 }
     }
@@ -64,13 +63,11 @@ pub type TimedEntry = (TreeEntry, Option<i64>);
 
 impl TreeEntry {
     /// Returns the entry of a file.
-    #[must_use]
     pub const fn of_file(content: BlobRef, is_executable: bool) -> Self {
         if is_executable { Self::Executable(content) } else { Self::File(content) }
     }
 
     /// Returns the content of a file, or `None` for a directory or a link.
-    #[must_use]
     pub const fn content(&self) -> Option<BlobRef> {
         match self {
             Self::File(blob) | Self::Executable(blob) => Some(*blob),
@@ -122,7 +119,6 @@ pub fn check_path(path: &str) -> Result<(), TreeError> {
 /// Returns whether a link at the valid `path` stays inside its tree, if all other links of the tree pass this check too.
 ///
 /// `..` may only come first, because a name before it could be a link itself.
-#[must_use]
 pub fn is_inner_link(path: &str, target: &str) -> bool {
     let names = target.split('/').filter(|name| !matches!(*name, "" | "."));
     let steps_up = names.clone().take_while(|name| *name == "..").count();
@@ -209,7 +205,6 @@ impl Tree {
     }
 
     /// Returns the canonical encoding.
-    #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         [TREE_MAGIC, &*self.bytes].concat()
     }

@@ -53,14 +53,12 @@ pub struct SignedCommand<T> {
 
 impl<T: OperatorCommand> SignedCommand<T> {
     /// Signs a command for one chain.
-    #[must_use]
     pub fn sign(order: T, issued: TimeMs, chain: &ChainContext, key: &SecretKey) -> Self {
         let unsigned = Self { order, issued, operator: key.public(), signature: Signature([0; 64]) };
         Self { signature: key.sign(unsigned.id(chain).as_bytes()), ..unsigned }
     }
 
     /// Returns the command's id, which is the hash that the operator signs.
-    #[must_use]
     pub fn id(&self, chain: &ChainContext) -> Hash {
         signing_hash(Domain::OperatorOrder, chain, &encode(&(T::KIND, &self.order, self.issued, self.operator)))
     }
@@ -104,15 +102,11 @@ pub struct ReplayGuard {
 impl ReplayGuard {
     /// Creates a guard that rejects commands issued before `started`. The cache is lost on restart, so such commands
     /// may already have been executed.
-    #[must_use]
     pub const fn new(started: TimeMs) -> Self {
         Self { started, executed: BTreeMap::new() }
     }
 
     /// Verifies a command and adds it to the replay cache.
-    ///
-    /// # Errors
-    /// Returns an [`OperatorCommandError`] for the first check that fails.
     pub fn admit<T: OperatorCommand>(
         &mut self,
         signed: &SignedCommand<T>,

@@ -102,7 +102,6 @@ pub enum Frame {
 
 impl Connectivity {
     /// Returns the option of `mesh30k run` for which the job needs tunnels, if it does.
-    #[must_use]
     pub const fn option(&self) -> Option<&'static str> {
         match self {
             Self { ranks: Some(_), .. } => Some("--nodes"),
@@ -113,27 +112,21 @@ impl Connectivity {
     }
 
     /// Returns whether the job needs no tunnels.
-    #[must_use]
     pub const fn is_none(&self) -> bool {
         self.option().is_none()
     }
 
     /// Returns whether the job itself opens tunnels.
-    #[must_use]
     pub const fn is_dialing(&self) -> bool {
         self.has_models || self.ranks.is_some()
     }
 
     /// Returns the rank that has `address`.
-    #[must_use]
     pub fn rank_at(&self, address: Ipv4Addr) -> Option<u32> {
         (0..self.ranks?.count).find(|rank| rank_address(*rank) == address)
     }
 
     /// Checks the number of ranks and the idle timeout.
-    ///
-    /// # Errors
-    /// Returns the first [`JobError`] found.
     pub const fn check(&self) -> Result<(), JobError> {
         match *self {
             Self { ranks: Some(Ranks { count, .. }), .. } if count == 0 || count > RANKS_MAX => {
@@ -146,20 +139,17 @@ impl Connectivity {
 }
 
 /// Returns the address of a rank below [`RANKS_MAX`]. A job without ranks has the address of rank 0.
-#[must_use]
 pub fn rank_address(rank: u32) -> Ipv4Addr {
     let [first, second, third] = SUBNET;
     Ipv4Addr::new(first, second, third, u8::try_from(rank.saturating_add(1)).unwrap_or(u8::MAX))
 }
 
 /// Returns the host name of a rank.
-#[must_use]
 pub fn rank_name(rank: u32) -> String {
     format!("node{rank}")
 }
 
 /// Returns whether `address` is in the subnet of the ranks.
-#[must_use]
 pub fn is_in_subnet(address: Ipv4Addr) -> bool {
     address.octets().starts_with(&SUBNET)
 }

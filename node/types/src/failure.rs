@@ -57,7 +57,6 @@ macro_rules! codes {
             pub const ALL: &[Self] = &[$(Self::$variant),*];
 
             /// Returns the name that the code has in JSON.
-            #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => stringify!($constructor),)*
@@ -65,7 +64,6 @@ macro_rules! codes {
             }
 
             /// Returns one or two sentences for the reference.
-            #[must_use]
             pub const fn meaning(self) -> &'static str {
                 match self {
                     $(Self::$variant => $meaning,)*
@@ -73,7 +71,6 @@ macro_rules! codes {
             }
 
             /// Returns when the same work may succeed.
-            #[must_use]
             pub const fn retry(self) -> Retry {
                 match self {
                     $(Self::$variant => Retry::$retry,)*
@@ -121,7 +118,6 @@ impl Failure {
     }
 
     /// Returns the failure of an attached program that exited with a non-zero code.
-    #[must_use]
     pub const fn of_exit(exit_code: u8, stderr: String) -> Self {
         Self { code: FailureCode::Exited, detail: stderr, exit_code: Some(exit_code) }
     }
@@ -164,13 +160,11 @@ impl Failure {
 
 impl FailureCode {
     /// Returns whether the work has certainly had no effect, so that even an at-most-once call may be sent again.
-    #[must_use]
     pub const fn has_not_started(self) -> bool {
         matches!(self, Self::Busy | Self::Absent | Self::Draining)
     }
 
     /// Classifies the ledger's rejection of a payment.
-    #[must_use]
     pub const fn of_rejection(rejection: &Rejection) -> Self {
         match rejection {
             Rejection::Frozen { .. } => Self::Frozen,

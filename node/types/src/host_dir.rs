@@ -52,9 +52,6 @@ pub enum HostDirError {
 
 impl HostDir {
     /// Parses `NAME[:DEST]`. Without `DEST` and `default`, the destination is the name.
-    ///
-    /// # Errors
-    /// Fails if the name or the destination is invalid.
     pub fn parse(text: &str, default: Option<&str>) -> Result<Self, HostDirError> {
         let (name, destination) = text.split_once(':').unwrap_or_else(|| (text, default.unwrap_or(text)));
         let destination = destination.trim_start_matches("./").trim_end_matches('/').to_owned();
@@ -64,9 +61,6 @@ impl HostDir {
     }
 
     /// Checks that each of a job's directories has a valid place of its own.
-    ///
-    /// # Errors
-    /// Returns the first [`HostDirError`] found.
     pub fn check_all(dirs: &[&Self]) -> Result<(), HostDirError> {
         if dirs.len() > DIRS_MAX {
             return Err(HostDirError::TooMany(dirs.len()));

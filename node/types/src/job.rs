@@ -130,7 +130,6 @@ impl fmt::Debug for Job {
 
 impl Job {
     /// Returns the hash that names this job in receipts and in the result cache.
-    #[must_use]
     pub fn hash(&self) -> Hash {
         Hash::derive("mesh30k job v1", &[&encode(self)])
     }
@@ -141,9 +140,6 @@ impl Job {
     }
 
     /// Checks everything that can be checked without reading the job's files.
-    ///
-    /// # Errors
-    /// Returns the first [`JobError`] found.
     pub fn check(&self) -> Result<(), JobError> {
         if self.engine != ENGINE_VERSION {
             return Err(JobError::Engine(self.engine));

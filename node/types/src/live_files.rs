@@ -79,7 +79,6 @@ impl FileListBuilder {
     }
 
     /// Returns the list, sorted by path.
-    #[must_use]
     pub fn build(mut self) -> FileList {
         self.list.files.sort_by(|left, right| left.path.cmp(&right.path));
         self.list
@@ -88,9 +87,6 @@ impl FileListBuilder {
 
 impl FileChunk {
     /// Reads up to [`ANSWER_BYTES_MAX`] from `offset`.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read.
     pub fn read(mut file: &File, offset: u64) -> io::Result<Self> {
         let mut bytes = Vec::new();
         file.seek(SeekFrom::Start(offset))?;

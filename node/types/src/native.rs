@@ -126,13 +126,11 @@ pub enum EnvironmentKind {
 
 impl Environment {
     /// Returns the directory of layers, if this is an image.
-    #[must_use]
     pub fn layers(&self) -> Option<BlobRef> {
         (self.kind == EnvironmentKind::Image).then_some(self.lock)
     }
 
     /// Returns the lock file, unless this is an image.
-    #[must_use]
     pub fn lock_file(&self) -> Option<BlobRef> {
         (self.kind != EnvironmentKind::Image).then_some(self.lock)
     }
@@ -173,26 +171,22 @@ impl fmt::Debug for NativeJob {
 
 impl NativeJob {
     /// Returns the hash that names this job in orders and in the result cache.
-    #[must_use]
     pub fn hash(&self) -> Hash {
         Hash::derive("mesh30k native job v1", &[&encode(self)])
     }
 
     /// Returns the files that the job needs outside its mounts: stdin and the lock file.
-    #[must_use]
     pub fn files(&self) -> Vec<BlobRef> {
         let lock = self.environment.as_ref().and_then(Environment::lock_file);
         [self.stdin].into_iter().chain(lock).collect()
     }
 
     /// Returns the directory of layers, if the job runs in a container image.
-    #[must_use]
     pub fn layers(&self) -> Option<BlobRef> {
         self.environment.as_ref().and_then(Environment::layers)
     }
 
     /// Returns what a host must have in order to run this job.
-    #[must_use]
     pub fn requirements(&self) -> Requirements {
         Requirements {
             command: self.args.first().cloned().unwrap_or_default(),
@@ -205,9 +199,6 @@ impl NativeJob {
     }
 
     /// Checks everything that can be checked without reading the job's files.
-    ///
-    /// # Errors
-    /// Returns the first [`JobError`] found.
     pub fn check(&self) -> Result<(), JobError> {
         self.requirements().check()?;
         HostDir::check_all(&self.data.iter().chain(&self.caches).collect::<Vec<_>>())?;
@@ -218,9 +209,6 @@ impl NativeJob {
 
 impl Requirements {
     /// Checks that the requirements are well formed.
-    ///
-    /// # Errors
-    /// Returns the first [`JobError`] found.
     pub fn check(&self) -> Result<(), JobError> {
         if self.command.is_empty() {
             return Err(JobError::NoCommand);
@@ -260,7 +248,6 @@ impl Default for ResourceRequest {
 
 impl ResourceRequest {
     /// Returns what one part holds on a host that offers `host` in total. A share of a GPU is not included.
-    #[must_use]
     pub fn on(&self, host: Capacity) -> Capacity {
         let bytes_per_core = host.memory_bytes.checked_div(host.cpus.into()).unwrap_or(0);
         let memory_bytes = self.memory_bytes.unwrap_or_else(|| bytes_per_core.saturating_mul(self.cpus.into()));
@@ -271,7 +258,6 @@ impl ResourceRequest {
 
 impl Capacity {
     /// Returns how many times `part` fits into this capacity.
-    #[must_use]
     pub fn slots_for(self, part: Self) -> u32 {
         let by_memory = self.memory_bytes.checked_div(part.memory_bytes).and_then(|count| u32::try_from(count).ok());
         let counts = [self.cpus.checked_div(part.cpus), by_memory, self.gpus.checked_div(part.gpus)];
@@ -279,7 +265,6 @@ impl Capacity {
     }
 
     /// Returns whether `part` fits into this capacity.
-    #[must_use]
     pub fn contains(self, part: Self) -> bool {
         self.slots_for(part) > 0
     }

@@ -82,7 +82,6 @@ fn signal_name(signal: u8) -> String {
 impl Exit {
     /// Returns the exit code that a shell would report: 128 plus the number of the fitting signal if the program did
     /// not exit by itself, 124 at a time limit as with `timeout`, and 74 (`EX_IOERR`) for an invalid output.
-    #[must_use]
     pub const fn code(&self) -> u8 {
         match self {
             Self::Code(code) => *code,
@@ -165,7 +164,6 @@ impl PathSample {
     }
 
     /// Returns the number of paths, including those that are only counted.
-    #[must_use]
     pub fn count(&self) -> usize {
         self.first.len().saturating_add(self.others as usize)
     }
@@ -185,7 +183,6 @@ impl std::fmt::Display for PathSample {
 
 impl OutputIndex {
     /// Returns the index of a program that wrote no files.
-    #[must_use]
     pub const fn new(exit: Exit, stdout_bytes: u64, stderr_bytes: u64) -> Self {
         Self {
             exit,
@@ -205,7 +202,6 @@ impl OutputIndex {
     }
 
     /// Returns the start of an archive: the length and the index.
-    #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         encode(&encode(self))
     }
@@ -259,7 +255,6 @@ impl OutputIndex {
 }
 
 /// Returns the archive of a program that wrote no files.
-#[must_use]
 pub fn archive(exit: Exit, stdout: &[u8], stderr: &[u8]) -> Vec<u8> {
     let index = OutputIndex::new(exit, stdout.len() as u64, stderr.len() as u64);
     [&index.to_bytes(), stdout, stderr].concat()

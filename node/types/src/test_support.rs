@@ -6,13 +6,11 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{ChainId, Hash};
 
 /// Returns the signing context of a chain named `test`.
-#[must_use]
 pub fn context() -> ChainContext {
     ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash([7; 32]) }
 }
 
 /// Returns a secret key derived from `seed`.
-#[must_use]
 pub fn key(seed: u8) -> SecretKey {
     SecretKey::from_seed([seed; 32])
 }

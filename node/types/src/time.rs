@@ -67,7 +67,6 @@ macro_rules! instant {
             }
 
             /// Returns the microseconds from `earlier` to this time. The result is negative if `earlier` is later.
-            #[must_use]
             pub const fn since_us(self, earlier: Self) -> i64 {
                 self.0.saturating_sub(earlier.0)
             }
@@ -90,13 +89,11 @@ instant!(LocalTimeUs);
 
 impl MeshTimeUs {
     /// Converts to milliseconds, the unit of block time. Times before 1970 give 0.
-    #[must_use]
     pub fn to_ms(self) -> TimeMs {
         TimeMs(u64::try_from(self.0 / 1_000).unwrap_or(0))
     }
 
     /// Converts to the time on a clock that is `offset_us` ahead of mesh time.
-    #[must_use]
     pub fn to_local(self, offset_us: f64) -> LocalTimeUs {
         LocalTimeUs(self.0.saturating_add(round_us(offset_us)))
     }
@@ -104,14 +101,12 @@ impl MeshTimeUs {
 
 impl LocalTimeUs {
     /// Converts to mesh time, given that this clock is `offset_us` ahead of it.
-    #[must_use]
     pub fn to_mesh(self, offset_us: f64) -> MeshTimeUs {
         MeshTimeUs(self.0.saturating_sub(round_us(offset_us)))
     }
 }
 
 /// Rounds `us` up to a multiple of `step_us`. Returns `us` unchanged if `step_us` is zero.
-#[must_use]
 pub fn next_multiple(us: i64, step_us: i64) -> i64 {
     match us.checked_rem_euclid(step_us) {
         None | Some(0) => us,
@@ -120,7 +115,6 @@ pub fn next_multiple(us: i64, step_us: i64) -> i64 {
 }
 
 /// Rounds to whole microseconds. NaN gives zero, and out-of-range values saturate.
-#[must_use]
 pub fn round_us(us: f64) -> i64 {
     us.round() as i64
 }

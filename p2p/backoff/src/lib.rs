@@ -33,31 +33,26 @@ pub struct Backoff {
 
 impl Backoff {
     /// Creates a policy. No delay exceeds `max`, even if `first` does.
-    #[must_use]
     pub const fn new(first: Duration, max: Duration) -> Self {
         Self { first_us: saturating_micros(first), max_us: saturating_micros(max) }
     }
 
     /// Creates a policy from times in ms.
-    #[must_use]
     pub const fn from_millis(first_ms: u64, max_ms: u64) -> Self {
         Self::new(Duration::from_millis(first_ms), Duration::from_millis(max_ms))
     }
 
     /// Returns the delay that follows `earlier` delays: `min(first * 2^earlier, max)`.
-    #[must_use]
     pub const fn delay(self, earlier: u32) -> Duration {
         Duration::from_micros(self.delay_us(earlier))
     }
 
     /// Returns [`Self::delay`] in whole ms.
-    #[must_use]
     pub const fn delay_ms(self, earlier: u32) -> u64 {
         self.delay_us(earlier) / 1_000
     }
 
     /// Returns [`Self::delay`] in µs.
-    #[must_use]
     pub const fn delay_us(self, earlier: u32) -> u64 {
         let uncapped_us = self.first_us.saturating_mul(2_u64.saturating_pow(earlier));
         if uncapped_us < self.max_us { uncapped_us } else { self.max_us }

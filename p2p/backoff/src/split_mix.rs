@@ -6,7 +6,6 @@ pub struct SplitMix(u64);
 
 impl SplitMix {
     /// Creates a generator. The same seed gives the same numbers.
-    #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }

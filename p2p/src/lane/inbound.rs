@@ -179,7 +179,6 @@ impl Reply {
 
     /// Closes the streams of slow peers that hold at least `bytes` of buffers, if the requester may preempt them. Call
     /// this when unread responses have exhausted a limit of your own. If it returns `true`, send despite that limit.
-    #[must_use]
     pub fn preempt_slow_peers(&self, bytes: usize) -> bool {
         // A closed stream takes no buffer and gets no penalty, so it could preempt again and again.
         !self.source.progress.closed.is_cancelled() && self.source.hub.buffers.preempt(&self.remote, bytes)

@@ -83,7 +83,6 @@ impl Lane {
     pub const TX: Self = Self::new("tx");
 
     /// Creates a lane with a body limit of 1 MiB. The name must be one path segment of letters, digits and '-'.
-    #[must_use]
     pub const fn new(name: &'static str) -> Self {
         Self {
             name,
@@ -119,31 +118,26 @@ impl Lane {
     }
 
     /// Returns whether the guests of a private mesh may use this lane.
-    #[must_use]
     pub const fn is_open_to_guests(&self) -> bool {
         self.is_open_to_guests
     }
 
     /// Returns the minimum peer class that may send requests and notices.
-    #[must_use]
     pub const fn from(&self) -> PeerClass {
         self.from
     }
 
     /// Returns the lane's name, without the protocol prefix and version.
-    #[must_use]
     pub const fn name(&self) -> &'static str {
         self.name
     }
 
     /// Returns the maximum body size of a response.
-    #[must_use]
     pub const fn max_body_bytes(&self) -> usize {
         self.max_body_bytes
     }
 
     /// Returns the maximum body size of a request or notice.
-    #[must_use]
     pub const fn max_request_bytes(&self) -> usize {
         self.max_request_bytes
     }

@@ -42,7 +42,6 @@ impl BaselineServer {
     }
 
     /// Returns the process id.
-    #[must_use]
     pub(super) fn pid(&self) -> u32 {
         self.child.id()
     }

@@ -27,9 +27,6 @@ pub struct FreezeCase {
 
 impl FreezeArgs {
     /// Simulates freezes with and without withholding hubs, and with and without forwarding by ordinary nodes.
-    ///
-    /// # Errors
-    /// Fails if the number of nodes is out of range.
     pub fn run(&self) -> Result<Vec<FreezeCase>> {
         let case = |(is_withheld, ordinary_nodes_forward)| {
             let run = |seed| run_freeze(&FreezeConfig { seed, nodes: self.nodes, is_withheld, ordinary_nodes_forward });
@@ -43,7 +40,6 @@ impl FreezeArgs {
 
 impl FreezeCase {
     /// Describes the median run and the worst run in one line.
-    #[must_use]
     pub fn line(&self) -> String {
         let hubs = if self.is_withheld { "a third of the hubs withhold" } else { "all hubs are honest" };
         let senders = if self.ordinary_nodes_forward { "all nodes forward" } else { "only the backbone forwards" };

@@ -5,17 +5,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 
 /// Returns the path of this executable. Benchmarks also run it as their helper processes.
-///
-/// # Errors
-/// Fails if the operating system cannot report the path.
 pub fn this() -> Result<PathBuf> {
     std::env::current_exe().context("cannot locate the current executable")
 }
 
 /// Returns the node binary to measure: `named` if given, or else the `mesh30k` next to this executable.
-///
-/// # Errors
-/// Fails if the file does not exist.
 pub fn mesh30k(named: Option<&Path>) -> Result<PathBuf> {
     let program = match named {
         Some(named) => std::path::absolute(named).context("cannot resolve the path of the node binary")?,

@@ -18,7 +18,6 @@ pub enum Anchor {
 
 impl Svg {
     /// Starts a document of this size in pixels. Screen readers use the title and the description.
-    #[must_use]
     pub fn new(width: f64, height: f64, style: &str, title: &str, description: &str) -> Self {
         let mut text = format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" width=\"{width}\" \
@@ -76,7 +75,6 @@ impl Svg {
     }
 
     /// Returns the complete document.
-    #[must_use]
     pub fn finish(mut self) -> String {
         self.line_of("</svg>");
         self.text

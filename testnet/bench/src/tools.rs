@@ -8,7 +8,6 @@ use mesh30k_platform::process::{self, Memory};
 use serde::Serialize;
 
 /// Reads the monotonic clock.
-#[must_use]
 pub fn now() -> Instant {
     Instant::now()
 }
@@ -21,33 +20,21 @@ pub fn spin_until(at: Instant) {
 }
 
 /// Returns the user and system CPU time of a process's running threads.
-///
-/// # Errors
-/// Fails if the process does not exist.
 pub fn cpu_of(pid: u32) -> Result<Duration> {
     Ok(process::cpu_time_of_threads(pid)?)
 }
 
 /// Returns the CPU time of the calling thread.
-///
-/// # Errors
-/// Fails if `/proc` cannot be read.
 pub fn cpu_of_thread() -> Result<Duration> {
     Ok(process::cpu_time_of_this_thread()?)
 }
 
 /// Returns the resident set size of a process, in bytes.
-///
-/// # Errors
-/// Fails if the process does not exist.
 pub fn rss_of(pid: u32) -> Result<u64> {
     Ok(process::memory_kib(pid, Memory::Resident)? << 10)
 }
 
 /// Returns the resident memory of a process that no file backs, in bytes.
-///
-/// # Errors
-/// Fails if the process does not exist.
 pub fn anonymous_of(pid: u32) -> Result<u64> {
     Ok(process::memory_kib(pid, Memory::Anonymous)? << 10)
 }
@@ -67,7 +54,6 @@ pub struct LatencyStats {
 
 impl LatencyStats {
     /// Computes the statistics. All fields are zero for empty input.
-    #[must_use]
     pub fn of(mut taken: Vec<Duration>) -> Self {
         taken.sort_unstable();
         let rank = |percent: usize| {
@@ -79,7 +65,6 @@ impl LatencyStats {
 }
 
 /// Returns the median: the upper middle value for an even count, and 0 for empty input.
-#[must_use]
 pub fn median(mut samples: Vec<f64>) -> f64 {
     samples.sort_by(f64::total_cmp);
     samples.get(samples.len() / 2).copied().unwrap_or(0.0)
@@ -91,7 +76,6 @@ pub struct SplitMix64(u64);
 
 impl SplitMix64 {
     /// Creates a generator from a seed.
-    #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }

@@ -14,7 +14,6 @@ pub struct ReplayEmulator {
 
 impl ReplayEmulator {
     /// Creates an emulator with `counts` agents of the classes A to F.
-    #[must_use]
     pub const fn new(environment: ReplayedEnvironment, counts: [u32; 6]) -> Self {
         Self { environment, counts }
     }

@@ -18,7 +18,6 @@ pub struct ReplayedEnvironment {
 
 impl ReplayedEnvironment {
     /// Creates an environment in which all random values derive from `seed`.
-    #[must_use]
     pub const fn new(seed: u64, replay: Arc<Replay>) -> Self {
         Self { seed, replay }
     }

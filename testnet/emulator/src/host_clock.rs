@@ -30,7 +30,6 @@ pub struct HostClockModel {
 
 impl HostClockModel {
     /// Creates the time service of `agent`, derived from `seed`.
-    #[must_use]
     pub fn seeded(seed: u64, agent: u64, class: AgentClass) -> Self {
         let personal = matches!(class, AgentClass::E | AgentClass::F);
         let (low_us, high_us) = if personal { (10_000.0, 60_000.0) } else { (1_000.0, 20_000.0) };
@@ -49,7 +48,6 @@ impl HostClockModel {
     }
 
     /// Returns the time service's report, given the clock's true offset `offset_us`.
-    #[must_use]
     pub fn state(&self, offset_us: i64) -> Option<HostClock> {
         self.says.map(|(wrong_us, bound_us)| HostClock { offset_us: offset_us.saturating_add(wrong_us), bound_us })
     }

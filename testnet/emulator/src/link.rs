@@ -25,28 +25,24 @@ pub struct ReplayedLink {
 
 impl ReplayedLink {
     /// Creates the link of `agent`, derived from `seed`. If its class has no series, the link has no delay.
-    #[must_use]
     pub fn seeded(replay: &Replay, seed: u64, agent: u64, class: AgentClass) -> Self {
         let rtt_us = replay.series_of(seed, agent, class).map(|s| s.rtt_us.clone()).unwrap_or_else(|| Arc::from([]));
         Self::new(rtt_us, seed, agent)
     }
 
     /// Creates a link that replays `rtt_us`. Its asymmetry and its position in the series derive from `seed` and `agent`.
-    #[must_use]
     pub fn new(rtt_us: Arc<[u32]>, seed: u64, agent: u64) -> Self {
         let floor_us = f64::from(rtt_us.iter().copied().min().unwrap_or(0));
         Self { rtt_us, floor_us, forward_share: 0.5 + asymmetry(seed, agent) / 2.0, seed, agent }
     }
 
     /// Returns the delay of a message sent to the agent at true time `true_us`.
-    #[must_use]
     pub fn forward_us(&self, true_us: i64) -> i64 {
         let (above, share) = self.excess_delay(true_us);
         mesh30k_types::time::round_us(self.floor_us * self.forward_share + above * share)
     }
 
     /// Returns the delay of an answer sent by the agent at true time `true_us`.
-    #[must_use]
     pub fn return_us(&self, true_us: i64) -> i64 {
         let (above, share) = self.excess_delay(true_us);
         mesh30k_types::time::round_us(self.floor_us * (1.0 - self.forward_share) + above * (1.0 - share))

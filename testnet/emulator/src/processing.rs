@@ -27,7 +27,6 @@ impl ProcessingModel {
     ///
     /// The parameters are chosen so that the total latency (one-way delay plus processing time) matches the class: 5-20
     /// ms for A, 50-150 ms for B, 100-300 ms for C, 200-500 ms for D, and seconds for F.
-    #[must_use]
     pub fn seeded(seed: u64, agent: u64, class: AgentClass) -> Self {
         let (low_us, high_us, sigma) = match class {
             AgentClass::A => (3_000.0, 12_000.0, 0.15),
@@ -42,13 +41,11 @@ impl ProcessingModel {
     }
 
     /// Returns the median processing time for a cost factor kappa of 1, in microseconds.
-    #[must_use]
     pub const fn median_us(&self) -> f64 {
         self.median_us
     }
 
     /// Returns the duration of work item number `turn` with cost factor `kappa`, in microseconds.
-    #[must_use]
     pub fn draw_us(&self, turn: u64, kappa: f64) -> i64 {
         let usual = self.median_us * (self.sigma * normal(noise(self.seed, self.agent, 0x3094, turn))).exp();
         let dice = noise(self.seed, self.agent, 0x3095, turn);

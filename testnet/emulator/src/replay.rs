@@ -76,7 +76,6 @@ const DRAWN_SAMPLES: u64 = 64;
 impl DelaySeries {
     /// Builds a series after removing consecutive duplicates, because the dataset repeats each value until the next
     /// measurement. Returns `None` if too few samples remain.
-    #[must_use]
     pub fn deduplicated(source: ReplaySource, mut samples: Vec<u32>) -> Option<Self> {
         samples.dedup();
         (samples.len() >= MIN_SAMPLES).then(|| Self { source, rtt_us: samples.into() })
@@ -141,7 +140,6 @@ impl Replay {
     }
 
     /// Returns the delay series of `agent`. `seed` selects one of the series of its class.
-    #[must_use]
     pub fn series_of(&self, seed: u64, agent: u64, class: AgentClass) -> Option<&DelaySeries> {
         let list = self.by_class.get(mesh30k_arrival_core::event::class_index(class))?;
         let pick = noise(seed, agent, 0x5E1E, 0).checked_rem(list.len() as u64)?;
@@ -149,7 +147,6 @@ impl Replay {
     }
 
     /// Returns the number of series available to a class.
-    #[must_use]
     pub fn choices(&self, class: AgentClass) -> usize {
         self.by_class.get(mesh30k_arrival_core::event::class_index(class)).map_or(0, Vec::len)
     }
@@ -180,14 +177,12 @@ fn floor_us(series: &DelaySeries) -> u32 {
 
 /// Generates a series from a published minimum, mean and maximum. Each sample is the minimum plus an exponential
 /// queueing delay, capped at the maximum. `label` identifies the pair of machines.
-#[must_use]
 pub fn generate_from_mean(label: u64, mean_us: u32, low_us: u32, high_us: u32) -> Vec<u32> {
     drawn(label, low_us, f64::from(mean_us.saturating_sub(low_us)), high_us)
 }
 
 /// Generates a series from a published median and 0.9 quantile. Each sample is a minimum plus an exponential queueing
 /// delay. `label` identifies the pair of machines.
-#[must_use]
 pub fn generate_from_quantiles(label: u64, median_us: u32, ninetieth_us: u32) -> Vec<u32> {
     // An exponential distribution with mean q has median q ln 2 and 0.9 quantile q ln 10.
     let queue_us = f64::from(ninetieth_us.saturating_sub(median_us)) / 5.0_f64.ln();

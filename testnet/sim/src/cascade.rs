@@ -44,9 +44,6 @@ pub struct CascadeReport {
 }
 
 /// Simulates `config.waves` immediate cascades to all agents, with no work.
-///
-/// # Errors
-/// Same as [`crate::run`].
 pub fn run_cascades(config: &SimConfig, progress: &(dyn Fn(u32) + Sync)) -> Result<CascadeReport, SimError> {
     config.check()?;
     let config = SimConfig { at_once: true, ..config.clone() };

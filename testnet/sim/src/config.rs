@@ -44,7 +44,6 @@ pub enum Scenario {
 
 impl Scenario {
     /// Returns whether the last-hop delays, the churn and the events come from traces.
-    #[must_use]
     pub const fn is_replayed(self) -> bool {
         matches!(self, Self::Replayed) || self.has_hubs()
     }
@@ -173,7 +172,6 @@ impl SimConfig {
     ///
     /// Below 200,000 agents, events are about half a minute apart. Larger meshes get a 10 s warm-up and events 5 s
     /// apart.
-    #[must_use]
     pub fn of_size(agents: u32) -> Self {
         let usual = Self { agents, ..Self::default() };
         if agents < LARGE_MESH {
@@ -183,9 +181,6 @@ impl SimConfig {
     }
 
     /// Validates the configuration.
-    ///
-    /// # Errors
-    /// Returns an error for the first value that is out of range.
     pub fn check(&self) -> Result<(), SimError> {
         for (field, value, limit) in [("agents", self.agents, MAX_AGENTS), ("waves", self.waves, MAX_WAVES)] {
             if value == 0 || value > limit {

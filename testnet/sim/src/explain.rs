@@ -54,7 +54,6 @@ pub enum Cause {
 
 impl Cause {
     /// Returns the name used in reports.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Dead => "dead",

@@ -59,9 +59,6 @@ pub struct FreezeReport {
 }
 
 /// Simulates one freeze.
-///
-/// # Errors
-/// Returns [`SimError`] if the number of nodes is out of range or the delay data is invalid.
 pub fn run_freeze(config: &FreezeConfig) -> Result<FreezeReport, SimError> {
     if !(1..=MAX_AGENTS).contains(&config.nodes) {
         return Err(SimError::Field { field: "nodes", value: config.nodes, limit: MAX_AGENTS });

@@ -84,7 +84,6 @@ const AFTER_CHANGE: usize = 5;
 impl StrategyReport {
     /// Returns the counts for the first five events after the midpoint of the run. [`crate::Scenario::Slowdown`] takes
     /// effect at that point.
-    #[must_use]
     pub fn after_change(&self) -> Counts {
         let mut counts = Counts::default();
         for wave in self.per_wave.iter().skip(self.per_wave.len() / 2).take(AFTER_CHANGE) {
@@ -96,7 +95,6 @@ impl StrategyReport {
 
 impl SimReport {
     /// Returns the invariant violations of all strategies.
-    #[must_use]
     pub fn violations(&self) -> Vec<String> {
         let of = |(kind, report): (&StrategyKind, &StrategyReport)| -> Vec<String> {
             report.violations.iter().map(|breach| format!("{kind}: {breach}")).collect()

@@ -10,9 +10,6 @@ use crate::strategy::StrategyKind;
 use crate::{first_draft, world};
 
 /// Simulates every configured strategy on the same events.
-///
-/// # Errors
-/// Returns [`SimError`] if the configuration or the delay data is invalid.
 pub fn run(config: &SimConfig) -> Result<SimReport, SimError> {
     run_with(config, &|_, _| {})
 }

@@ -27,7 +27,6 @@ impl StrategyKind {
     pub const ALL: [Self; 4] = [Self::FirstDraft, Self::LearnedThrow, Self::Hold, Self::HoldHedge];
 
     /// Returns the name used in reports.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::FirstDraft => "first_draft",
@@ -39,7 +38,6 @@ impl StrategyKind {
 
     /// Returns the default target probability that an agent finishes its work by the target time. It is lower with
     /// hedging, because standbys take over from late agents.
-    #[must_use]
     pub const fn usual_p(self) -> f64 {
         match self {
             Self::FirstDraft | Self::LearnedThrow => 0.5,

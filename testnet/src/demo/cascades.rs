@@ -62,7 +62,6 @@ pub struct Cascade {
 
 impl Cascade {
     /// Builds the result from a score. `conflicts` and `transit` are the counts reported by the mesh.
-    #[must_use]
     pub fn new(score: Score, conflicts: u64, transit: u64, lead_us: i64) -> Self {
         let total = &score.total;
         Self {
@@ -81,7 +80,6 @@ impl Cascade {
         }
     }
 
-    #[must_use]
     pub const fn score(&self) -> &Score {
         &self.score
     }
@@ -99,7 +97,6 @@ const fn cause_name(cause: MissCause) -> &'static str {
 }
 
 /// Checks the combined results of all cascades and returns the failures.
-#[must_use]
 pub fn failures(cascades: &[Cascade]) -> Vec<String> {
     let hold = sum(cascades).total;
     let mut failures = Vec::new();
@@ -129,9 +126,6 @@ fn sum(cascades: &[Cascade]) -> Score {
 
 /// Runs and prints the cascades. Each result is pushed to `done` immediately, so an
 /// error does not lose earlier results.
-///
-/// # Errors
-/// Fails if an event cannot be planned or started, or its ground truth cannot be fetched.
 pub fn run(stage: &DemoContext<'_>, done: &mut Vec<Cascade>) -> Result<()> {
     let by_class = agents_by_class(stage)?;
     let mut witness = Witness::per_cpu(&std::env::current_exe().context("cannot locate the current executable")?)?;

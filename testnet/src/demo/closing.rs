@@ -20,16 +20,12 @@ pub struct Closing {
 
 impl Closing {
     /// Returns the checks that failed.
-    #[must_use]
     pub fn failures(&self) -> Vec<String> {
         self.halted.clone()
     }
 }
 
 /// Fetches and prints the status of every node.
-///
-/// # Errors
-/// Fails if a node does not respond.
 pub fn run(stage: &DemoContext<'_>, fleet: &Fleet) -> Result<Closing> {
     let statuses: Vec<Status> = stage.ask_all("/v1/status")?;
     let peaks = fleet.peak_rss_kib();

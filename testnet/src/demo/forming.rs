@@ -30,7 +30,6 @@ const REPLAY: &str = "Agent delays are replayed from real internet measurements 
 
 impl Forming {
     /// Returns the checks that failed.
-    #[must_use]
     pub fn failures(&self) -> Vec<String> {
         let mut failures = Vec::new();
         if self.leader.is_none() {

@@ -41,7 +41,6 @@ pub struct FreezeDrill {
 
 impl FreezeDrill {
     /// Returns the checks that failed.
-    #[must_use]
     pub fn failures(&self) -> Vec<String> {
         let mut failures = Vec::new();
         if self.paused_ms.is_none() || self.paused != self.agents {
@@ -55,9 +54,6 @@ impl FreezeDrill {
 }
 
 /// Freezes the whole mesh, waits until all agents have paused, and thaws it.
-///
-/// # Errors
-/// Fails if a command is rejected or a host does not respond.
 pub fn run(stage: &DemoContext<'_>) -> Result<FreezeDrill> {
     // A resumed testnet also has the ids of programs that were attached earlier.
     let statuses: Vec<Status> = stage.ask_all("/v1/status")?;

@@ -34,9 +34,6 @@ pub struct GridTotal {
 pub type GridTotals = BTreeMap<String, GridTotal>;
 
 /// Returns the input: a CSV file of about 2 MB with a header.
-///
-/// # Errors
-/// Fails if the embedded data is corrupt.
 pub fn input() -> Result<Vec<u8>> {
     let mut csv = Vec::new();
     GzDecoder::new(DATA).read_to_end(&mut csv).context("cannot decompress the grid data")?;
@@ -44,9 +41,6 @@ pub fn input() -> Result<Vec<u8>> {
 }
 
 /// Writes the program and its input to `dir`.
-///
-/// # Errors
-/// Fails if the directory is not writable.
 pub fn save(dir: &Path, csv: &[u8]) -> Result<()> {
     for (name, bytes) in [(MODULE_FILE, COLSTATS), (INPUT_FILE, csv)] {
         fs::write(dir.join(name), bytes).with_context(|| format!("cannot write {name} to {}", dir.display()))?;
@@ -55,14 +49,12 @@ pub fn save(dir: &Path, csv: &[u8]) -> Result<()> {
 }
 
 /// Returns the arguments of `mesh30k run` that follow the input, for a testnet of `nodes` nodes.
-#[must_use]
 pub fn map_arguments(nodes: u32) -> String {
     let hosts = if nodes > 1 { "--remote" } else { "--local" };
     format!("--split csv --part-size 256KiB {hosts} --rerun --key bob -- {}", COLUMNS.join(" "))
 }
 
 /// Returns the lines of the shell command that runs the task on the files in `dir`. `program` starts the CLI.
-#[must_use]
 pub fn command(program: &str, dir: &Path, nodes: u32) -> [String; 3] {
     let module = dir.join(MODULE_FILE);
     let input = dir.join(INPUT_FILE);
@@ -76,9 +68,6 @@ pub fn command(program: &str, dir: &Path, nodes: u32) -> [String; 3] {
 }
 
 /// Parses the program's output, which has one `grid,hours,sum` line per grid.
-///
-/// # Errors
-/// Fails if a line has another form.
 pub fn parse_output(stdout: &[u8]) -> Result<GridTotals> {
     let parse = |line: &str| {
         let [grid, hours, sum] = line.split(',').collect::<Vec<_>>()[..] else {

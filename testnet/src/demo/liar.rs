@@ -31,7 +31,6 @@ pub struct Liar {
 
 impl Liar {
     /// Returns the checks that failed.
-    #[must_use]
     pub fn failures(&self) -> Vec<String> {
         let mut failures = Vec::new();
         if !self.is_caught {

@@ -58,9 +58,6 @@ pub struct DemoContext<'a> {
 
 impl<'a> DemoContext<'a> {
     /// Unlocks the keys and opens the wallets. The nodes must be running.
-    ///
-    /// # Errors
-    /// Fails if a key cannot be unlocked or a node does not respond.
     pub fn open(layout: &'a Layout, console: &'a Console, stop: &'a StopFlag) -> Result<Self> {
         let clients: Vec<ApiClient> = layout.nodes.iter().map(|node| ApiClient::new(&node.api_url())).collect();
         let wallet = |name: &str, number: usize| -> Result<Wallet> {
@@ -75,9 +72,6 @@ impl<'a> DemoContext<'a> {
     }
 
     /// Sends a GET request to all nodes in parallel and returns the responses in node order.
-    ///
-    /// # Errors
-    /// Returns the error of the first node that failed.
     pub fn ask_all<T: DeserializeOwned + Send>(&self, path: &str) -> Result<Vec<T>, ClientError> {
         thread::scope(|scope| {
             let asked: Vec<_> =

@@ -62,7 +62,6 @@ struct Subscriber {
 
 impl ProgramRun {
     /// Returns the checks that failed.
-    #[must_use]
     pub fn failures(&self) -> Vec<String> {
         let faults = self.events.iter().flatten().filter_map(|it| Some(format!("{} {}", it.name, it.fault()?)));
         let missed = self.events.last().into_iter().flatten().filter(|it| !it.has_succeeded());
@@ -127,9 +126,6 @@ impl Subscriber {
 }
 
 /// Attaches the programs, sends events until all of them act in one, and detaches them.
-///
-/// # Errors
-/// Fails if a program cannot subscribe, an event cannot be started, or a report or a log cannot be read.
 pub fn run(stage: &DemoContext<'_>) -> Result<ProgramRun> {
     let nodes = &stage.layout.nodes;
     let hosts = nodes.iter().step_by(nodes.len().div_ceil(PROGRAMS_MAX).max(1));

@@ -12,7 +12,6 @@ use crate::witness::{REPEATS_MAX, is_stall};
 
 /// Returns whether a cascade must be discarded because the machine stalled. `witness_late_us` is the largest
 /// wake-up delay of the witness processes at T, in microseconds.
-#[must_use]
 pub const fn is_void(cascade: &Cascade, witness_late_us: i64) -> bool {
     is_stall(witness_late_us) && !meets_target(cascade.within_10ms, cascade.enrolled)
 }
@@ -22,7 +21,6 @@ const fn meets_target(hits: u64, enrolled: u64) -> bool {
 }
 
 /// Returns whether the number of discarded cascades exceeds the retry limit. If so, too few valid cascades remain.
-#[must_use]
 pub fn too_many(cascades: &[Cascade]) -> bool {
     cascades.iter().filter(|cascade| cascade.void).count() > REPEATS_MAX
 }
@@ -31,7 +29,6 @@ pub fn too_many(cascades: &[Cascade]) -> bool {
 ///
 /// In CI, the step fails if too few cascades are valid. Outside CI, it then counts all cascades and excuses late
 /// timers during a stall. Clock errors, short lead times and unresponsive agents still count as misses.
-#[must_use]
 pub fn failures(cascades: &[Cascade], is_ci: bool) -> Vec<String> {
     if !too_many(cascades) {
         return cascades::failures(cascades);

@@ -43,7 +43,6 @@ pub struct TaskRun {
 
 impl TaskRun {
     /// Returns the checks that failed.
-    #[must_use]
     pub fn failures(&self) -> Vec<String> {
         let mut failures = self.liar.as_ref().map(Liar::failures).unwrap_or_default();
         if let Some(liar) = self.liar.as_ref().filter(|liar| self.hosts.contains(&liar.host)) {
@@ -60,9 +59,6 @@ impl TaskRun {
 }
 
 /// Bonds the hosts, catches a liar, runs the task and prints the result.
-///
-/// # Errors
-/// Fails if a node does not respond or a task does not finish.
 pub fn run(stage: &DemoContext<'_>) -> Result<TaskRun> {
     let csv = grid_task::input()?;
     grid_task::save(&stage.layout.dir, &csv)?;

@@ -22,20 +22,17 @@ pub struct Tally {
 
 impl Tally {
     /// Returns the number of agents that released within `ms` milliseconds of T.
-    #[must_use]
     pub fn within(&self, ms: u64) -> u64 {
         self.errors_us.iter().filter(|error| error.unsigned_abs() <= ms.saturating_mul(1_000)).count() as u64
     }
 
     /// Returns the number of agents that never released.
-    #[must_use]
     pub fn missing(&self) -> u64 {
         self.enrolled.saturating_sub(self.errors_us.len() as u64)
     }
 
     /// Returns the median absolute error of all enrolled agents. A missing release counts as infinite; if the median is
     /// infinite, returns `None`.
-    #[must_use]
     pub fn median_abs_us(&self) -> Option<u64> {
         let mut sorted: Vec<u64> = self.errors_us.iter().map(|error| error.unsigned_abs()).collect();
         sorted.sort_unstable();
@@ -62,7 +59,6 @@ pub struct Score {
 
 impl Score {
     /// Scores a cascade. `enrolled` and `conflicts` come from the mesh's summary, and `by_class` from the registry.
-    #[must_use]
     pub fn of(enrolled: u64, conflicts: u64, by_class: &BTreeMap<AgentClass, u64>, rows: &[ReleaseRow]) -> Self {
         // If both an agent and its standby released the same work, count only the earlier release.
         let mut first: BTreeMap<AgentId, &ReleaseRow> = BTreeMap::new();
@@ -107,7 +103,6 @@ impl Score {
 }
 
 /// Describes a miss cause. The text completes a sentence that starts with a number of agents.
-#[must_use]
 pub const fn describe(cause: MissCause) -> &'static str {
     match cause {
         MissCause::LeadTooShort => "were not ready by T (lead time too short for their delay)",

@@ -66,7 +66,6 @@ pub struct VoteRun {
 
 impl VoteRun {
     /// Returns the checks that failed.
-    #[must_use]
     pub fn failures(&self) -> Vec<String> {
         let mut failures = Vec::new();
         if !self.executed {
@@ -82,9 +81,6 @@ impl VoteRun {
 
 /// Submits Alice's proposal and yes votes from Alice, Bob and the operator. Returns while voting is still open. The
 /// proposal also sets `times`, if they are given.
-///
-/// # Errors
-/// Fails if the proposal or a vote is rejected or is not final before the timeout.
 pub fn open(stage: &DemoContext<'_>, times: Option<VotingTimes>) -> Result<OpenVote> {
     let parameters = stage.alice.client().parameters()?;
     // The change stays in effect after the demo, so use a parameter that cannot slow down or break the testnet.
@@ -111,9 +107,6 @@ pub fn open(stage: &DemoContext<'_>, times: Option<VotingTimes>) -> Result<OpenV
 }
 
 /// Waits until the proposal is executed and prints its effect.
-///
-/// # Errors
-/// Fails if the proposal cannot be fetched or the user interrupts the demo.
 pub fn close(stage: &DemoContext<'_>, vote: &OpenVote) -> Result<VoteRun> {
     let row = executed(stage, vote.proposal)?;
     let premium_after = premium(stage)?;

@@ -88,7 +88,6 @@ pub(crate) enum KeysRotated {
 
 impl RotateKey {
     /// Returns the rotation that gives the member with `account` this validator key.
-    #[must_use]
     pub fn for_validator_key(context: &ChainContext, account: &AccountId, key: &SecretKey) -> Self {
         let signature = key.sign(possession_hash(context, account).as_bytes());
         Self::Validator(KeyedSignature { key: key.public(), signature })

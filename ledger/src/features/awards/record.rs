@@ -58,7 +58,6 @@ pub(crate) struct AwardPeriod {
 
 impl AwardTerms {
     /// Returns the award's id. It covers all terms, so one award cannot block another for the same evidence.
-    #[must_use]
     pub fn id(&self) -> Hash {
         Hash::derive("mesh30k award v1", &[&encode(self)])
     }
@@ -78,13 +77,11 @@ impl Award {
     }
 
     /// Returns whether the award is neither paid nor cancelled.
-    #[must_use]
     pub const fn is_pending(&self) -> bool {
         matches!(self.status, AwardStatus::Proposed | AwardStatus::Queued)
     }
 
     /// Returns the funds that the record holds.
-    #[must_use]
     pub fn locked(&self) -> Uftns {
         if self.status == AwardStatus::Queued { self.terms.amount } else { Uftns::ZERO }
     }

@@ -62,7 +62,6 @@ impl Location {
 
 impl Footprint {
     /// Computes the footprint of `energy_mj` for a requester whose baseline is this country. Values saturate.
-    #[must_use]
     pub fn new(
         energy_mj: u64,
         (location, intensity, renewable_ppm): (Location, Intensity, u32),
@@ -75,14 +74,12 @@ impl Footprint {
     }
 
     /// Returns the location-based emissions in micrograms, which ignore the host's renewable share.
-    #[must_use]
     pub fn location_ug(&self) -> u64 {
         carbon_ug(self.energy_mj, self.intensity.mg_per_kwh, 0)
     }
 }
 
 /// Returns the energy on which the ledger bases charges and credits, in millijoules, rounded up.
-#[must_use]
 pub fn estimated_energy_mj(fuel: u64, tokens: u64) -> u64 {
     let compute = u128::from(fuel).saturating_mul(MJ_PER_GFUEL.into()).div_ceil(1_000_000_000);
     u64::try_from(compute).unwrap_or(u64::MAX).saturating_add(tokens.saturating_mul(MJ_PER_TOKEN))
@@ -92,7 +89,6 @@ pub fn estimated_energy_mj(fuel: u64, tokens: u64) -> u64 {
 ///
 /// A model counts with the energy that its host derived from its size, between 1 mJ and [`MJ_PER_TOKEN_MAX`] per token.
 /// A native job has CPU time but neither fuel nor tokens, and counts with the energy that its host measured or modelled.
-#[must_use]
 pub fn counted_energy_mj(fuel: u64, tokens: u64, cpu_us: u64, (reported_mj, method): (u64, EnergyMethod)) -> u64 {
     if method == EnergyMethod::PerToken {
         let model_mj = reported_mj.clamp(tokens, tokens.saturating_mul(MJ_PER_TOKEN_MAX));
@@ -108,7 +104,6 @@ pub fn counted_energy_mj(fuel: u64, tokens: u64, cpu_us: u64, (reported_mj, meth
 ///
 /// The formula is energy x intensity x (1 - renewable share) / 3.6e6. The divisor converts the units: 1 kWh is 3.6e9
 /// mJ, and 1 mg is 1,000 ug.
-#[must_use]
 pub fn carbon_ug(energy_mj: u64, intensity_mg_per_kwh: u64, renewable_ppm: u32) -> u64 {
     let rest_ppm = 1_000_000_u32.saturating_sub(renewable_ppm);
     let scaled = u128::from(energy_mj).saturating_mul(intensity_mg_per_kwh.into()).saturating_mul(rest_ppm.into());

@@ -88,7 +88,6 @@ impl IntensityRecord {
     }
 
     /// Returns the last median in mg/kWh, unless it is stale.
-    #[must_use]
     pub fn fresh_mg_per_kwh(&self, now: TimeMs) -> Option<u64> {
         self.updated_at.filter(|at| now.since_ms(*at) <= FRESH_MS)?;
         self.history.last().map(|last| last.mg_per_kwh)

@@ -45,7 +45,6 @@ impl CreditTotals {
     pub(crate) const KEY: &'static [u8] = b"ct";
 
     /// Returns whether issued credits equal held plus retired credits.
-    #[must_use]
     pub const fn is_conserved(&self) -> bool {
         matches!(self.held_ug.checked_add(self.retired_ug), Some(sum) if sum == self.issued_ug)
     }

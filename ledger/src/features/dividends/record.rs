@@ -30,7 +30,6 @@ impl DividendRecord {
     }
 
     /// Returns the dividend of an account whose minimum holdings in this quarter were `low`, rounded down.
-    #[must_use]
     pub fn share(&self, low: Uftns) -> Uftns {
         let share = u128::from(self.pool.0).saturating_mul(low.0.into()).checked_div(self.low.0.into()).unwrap_or(0);
         Uftns(u64::try_from(share).unwrap_or(u64::MAX)).min(self.left)

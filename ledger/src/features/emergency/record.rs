@@ -50,7 +50,6 @@ impl EmergencyRecord {
     }
 
     /// Returns whether an emergency of any kind is active.
-    #[must_use]
     pub fn is_active(&self, now: TimeMs) -> bool {
         self.0.values().any(|emergency| emergency.active_until(now).is_some())
     }
@@ -58,13 +57,11 @@ impl EmergencyRecord {
 
 impl Emergency {
     /// Returns the number of signals that an emergency needs: more than half of the oracles, and at least 2.
-    #[must_use]
     pub fn signals_needed(oracles: usize) -> usize {
         if Defence::EmergencyMajority.is_on() { majority_of(oracles).max(MIN_SIGNALS) } else { 1 }
     }
 
     /// Returns the end time if the emergency is active.
-    #[must_use]
     pub fn active_until(&self, now: TimeMs) -> Option<TimeMs> {
         self.until.filter(|until| now < *until)
     }

@@ -21,13 +21,11 @@ pub struct Attestation {
 
 impl Attestation {
     /// Attests that `report` is false. `key` is the validator's key in the validator set.
-    #[must_use]
     pub fn sign(validator: NodeId, report: &TaskReport, context: &ChainContext, key: &SecretKey) -> Self {
         Self { validator, signature: key.sign(message(report, context).as_bytes()) }
     }
 
     /// Returns whether `key` signed this attestation for `report`.
-    #[must_use]
     pub fn is_valid(&self, report: &TaskReport, context: &ChainContext, key: &PublicKey) -> bool {
         verify(key, message(report, context).as_bytes(), &self.signature)
     }

@@ -40,13 +40,11 @@ pub struct Mandate {
 
 impl MandateTerms {
     /// Returns the mandate's id, which is also the hash that the payer signs.
-    #[must_use]
     pub fn id(&self, context: &ChainContext) -> Hash {
         signing_hash(Domain::Mandate, context, &encode(self))
     }
 
     /// Signs the terms with the payer's keys.
-    #[must_use]
     pub fn sign(self, context: &ChainContext, keys: &[&SecretKey]) -> Mandate {
         let message = self.id(context);
         let sign = |key: &&SecretKey| KeyedSignature { key: key.public(), signature: key.sign(message.as_bytes()) };

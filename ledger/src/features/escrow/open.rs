@@ -52,7 +52,6 @@ pub struct EscrowOpened {
 
 impl EscrowOpen {
     /// Returns the total amount to lock, or `None` on overflow.
-    #[must_use]
     pub fn total(&self) -> Option<Uftns> {
         self.amount_per_part.checked_add(self.reserve_per_part)?.checked_mul(u64::from(self.parts))
     }

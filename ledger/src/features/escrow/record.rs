@@ -77,7 +77,6 @@ pub enum EscrowStatus {
 
 impl Escrow {
     /// Returns whether a part has been released.
-    #[must_use]
     pub fn is_released(&self, part: u32) -> bool {
         let byte = usize::try_from(part >> 3).ok().and_then(|at| self.released.get(at));
         byte.is_some_and(|byte| byte & (1 << (part & 7)) != 0)

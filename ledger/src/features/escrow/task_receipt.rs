@@ -43,7 +43,6 @@ pub enum EnergyMethod {
 
 impl EnergyMethod {
     /// Names the source of a figure, for people.
-    #[must_use]
     pub const fn source(self) -> &'static str {
         match self {
             Self::Counters => "measured by energy counters",
@@ -55,7 +54,6 @@ impl EnergyMethod {
     }
 
     /// States the source of a figure and its uncertainty. The carbon guide gives the reasons for the factors.
-    #[must_use]
     pub fn describe(self) -> String {
         let factor = match self {
             Self::Counters => "1.5",
@@ -78,7 +76,6 @@ pub struct Seal {
 
 impl Seal {
     /// Returns the hash lock that `output_key` opens.
-    #[must_use]
     pub fn lock_of(output_key: &Hash) -> Hash {
         Hash::derive("mesh30k output lock v1", &[output_key.as_bytes()])
     }
@@ -137,20 +134,17 @@ pub struct TaskReceipt {
 
 impl TaskReport {
     /// Returns the hash that the host and the agent sign.
-    #[must_use]
     pub fn signing_hash(&self, context: &ChainContext) -> Hash {
         signing_hash(Domain::TaskReceipt, context, &encode(self))
     }
 
     /// Returns the id of the [`LockedPayment`](super::LockedPayment) for this report. It covers everything but the
     /// seal, so the host can derive the output's key from it.
-    #[must_use]
     pub fn payment_id(&self, context: &ChainContext) -> Hash {
         Self { seal: None, ..*self }.signing_hash(context)
     }
 
     /// Signs the report with the host key and the agent key.
-    #[must_use]
     pub fn sign(self, context: &ChainContext, host: &SecretKey, agent: &SecretKey) -> TaskReceipt {
         let message = self.signing_hash(context);
         TaskReceipt {
@@ -163,20 +157,17 @@ impl TaskReport {
 
 impl TaskReceipt {
     /// Returns whether the host signature is valid for `key`.
-    #[must_use]
     pub fn is_signed_by_host(&self, key: &PublicKey, context: &ChainContext) -> bool {
         verify(key, self.report.signing_hash(context).as_bytes(), &self.host_signature)
     }
 
     /// Returns whether the agent signature is valid for `key`.
-    #[must_use]
     pub fn is_signed_by_agent(&self, key: &PublicKey, context: &ChainContext) -> bool {
         verify(key, self.report.signing_hash(context).as_bytes(), &self.agent_signature)
     }
 }
 
 /// Converts fuel to units of work, rounded up and at least 1.
-#[must_use]
 pub const fn task_units(fuel: u64) -> u64 {
     let units = fuel.div_ceil(FUEL_PER_UNIT);
     if units == 0 { 1 } else { units }

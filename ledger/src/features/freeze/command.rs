@@ -28,7 +28,6 @@ pub struct FreezeCommand {
 
 impl FreezeCommand {
     /// Returns whether enough of these operators signed the command. It is `false` once a vote has replaced the signers.
-    #[must_use]
     pub fn is_signed_by(&self, operators: &Operators) -> bool {
         operators.keys.iter().filter(|key| self.signers.contains(key)).count() >= usize::from(operators.threshold)
     }
@@ -85,9 +84,6 @@ pub enum FreezeCommandError {
 }
 
 /// Verifies a freeze or thaw command without the ledger state: chain, expiry, limits and operator signatures.
-///
-/// # Errors
-/// Returns the first check that fails.
 pub fn verify_freeze_command(
     order: &SignedTransaction,
     operators: &Operators,

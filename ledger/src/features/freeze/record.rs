@@ -26,7 +26,6 @@ pub enum Freezer {
 
 impl Freezer {
     /// Returns the proposal behind the freeze, or `None` for a command from the operators.
-    #[must_use]
     pub const fn proposal(self) -> Option<ProposalId> {
         match self {
             Self::Operators => None,
@@ -86,9 +85,6 @@ impl FreezeBar {
     }
 
     /// Checks a freeze of `scope` that is ordered at time `at`. A global bar applies to every scope.
-    ///
-    /// # Errors
-    /// Returns [`Rejection::FreezeBarred`] if this bar forbids the freeze.
     pub fn check(&self, scope: Scope, at: TimeMs) -> Result<(), Rejection> {
         if at < self.until && (self.scope == scope || self.scope == Scope::Global) {
             return Err(Rejection::FreezeBarred { scope, proposal: self.proposal, until: self.until });

@@ -25,7 +25,6 @@ pub struct FreezeChange {
 
 impl FreezeChange {
     /// Describes the change.
-    #[must_use]
     pub fn sentences(&self) -> Vec<String> {
         vec![format!("{} is frozen for {}", self.scope, SpanMs(self.duration_ms))]
     }

@@ -32,7 +32,6 @@ impl Constitution {
     pub(crate) const KEY: &'static [u8] = b"gC";
 
     /// Returns the minimum and maximum value of a parameter on this network, inclusive.
-    #[must_use]
     pub fn bounds(&self, parameter: Parameter) -> (u64, u64) {
         let (min, max) = parameter.bounds();
         let floor = match parameter {
@@ -47,9 +46,6 @@ impl Constitution {
 
 impl Parameters {
     /// Checks each value against its bounds, and the values against each other.
-    ///
-    /// # Errors
-    /// Returns the first rule that is broken.
     pub fn check(&self, constitution: &Constitution) -> Result<(), Rejection> {
         for (parameter, found) in self.all() {
             let (min, max) = constitution.bounds(parameter);

@@ -26,14 +26,12 @@ pub struct Endorsements {
 
 impl Endorsements {
     /// Returns the number of endorsements needed, given the number of reviewers other than the account that benefits.
-    #[must_use]
     pub fn needed_of(reviewers: usize) -> u64 {
         let majority = if Defence::ReviewerMajority.is_on() { majority_of(reviewers) as u64 } else { 0 };
         majority.max(MIN_ENDORSEMENTS)
     }
 
     /// Returns whether enough reviewers have endorsed it.
-    #[must_use]
     pub const fn is_majority(&self) -> bool {
         self.found >= self.needed
     }

@@ -33,7 +33,6 @@ pub struct GuardianSignalled {
 
 impl GuardianSignalled {
     /// Returns whether enough guardians have signalled.
-    #[must_use]
     pub const fn is_reached(&self) -> bool {
         self.signals >= self.needed
     }

@@ -67,16 +67,12 @@ impl Proposal {
     }
 
     /// Returns the turnout that the proposal needs, in the unit of [`Proposal::total_power`]. It is at least 1.
-    #[must_use]
     pub fn quorum(&self) -> u64 {
         let quorum = u128::from(self.total_power).saturating_mul(self.rules.quorum_ppm.into()).div_ceil(1_000_000);
         u64::try_from(quorum).unwrap_or(u64::MAX).max(1)
     }
 
     /// Decides whether the proposal passes with this tally.
-    ///
-    /// # Errors
-    /// Returns the reason for the defeat.
     pub fn verdict(&self, tally: &Tally) -> Result<(), FailureReason> {
         let with_bonus = |power: u64, bonus: u64| u128::from(power).saturating_add(bonus.into());
         let yes = with_bonus(tally.yes, tally.yes_bonus);
@@ -94,13 +90,11 @@ impl Proposal {
 
     /// Returns whether the deposit is refunded with this tally. It is if the proposal passes, or if the quorum is met and
     /// at least a tenth of the turnout is yes.
-    #[must_use]
     pub fn refunds_deposit(&self, tally: &Tally) -> bool {
         self.verdict(tally).is_ok() || (tally.turnout() >= self.quorum() && tally.yes >= tally.turnout().div_ceil(10))
     }
 
     /// Returns the earliest time at which the proposal can execute if it passes.
-    #[must_use]
     pub fn earliest_execution(&self) -> TimeMs {
         self.executes_at.unwrap_or_else(|| self.execution_after(self.voting_ends))
     }

@@ -70,7 +70,6 @@ pub struct ProposalWithdrawn {
 
 impl Propose {
     /// Returns a proposal without a description, which executes as soon as possible.
-    #[must_use]
     pub fn new(title: impl Into<String>, kind: ProposalKind) -> Self {
         Self { title: title.into(), description: String::new(), kind, not_before: None }
     }

@@ -19,7 +19,6 @@ pub struct Rules {
 
 impl Rules {
     /// Returns the rules for a proposal that opens under these parameters.
-    #[must_use]
     pub fn of(parameters: &Parameters) -> Self {
         Self {
             quorum_ppm: parameters.get(Parameter::QuorumPpm),
@@ -29,20 +28,17 @@ impl Rules {
     }
 
     /// Returns the time that a late swing adds to the vote: half the voting period.
-    #[must_use]
     pub const fn extension_ms(&self) -> u64 {
         self.voting_ms.div_ceil(2)
     }
 
     /// Returns the time from opening to execution if the vote is extended.
-    #[must_use]
     pub const fn longest_ms(&self) -> u64 {
         self.voting_ms.saturating_add(self.extension_ms()).saturating_add(self.timelock_ms)
     }
 
     /// Returns the time in which voters can replace operators or guardians under these rules. It is twice the voting
     /// period and the timelock, which leaves time to propose, and for an extension of the vote.
-    #[must_use]
     pub const fn replacement_ms(&self) -> u64 {
         self.voting_ms.saturating_add(self.timelock_ms).saturating_mul(2)
     }

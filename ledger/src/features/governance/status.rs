@@ -29,7 +29,6 @@ pub enum ProposalStatus {
 
 impl ProposalStatus {
     /// Returns whether the status is final.
-    #[must_use]
     pub const fn is_settled(self) -> bool {
         !matches!(self, Self::Active | Self::Queued | Self::Canary)
     }

@@ -27,7 +27,6 @@ pub struct Tally {
 
 impl Tally {
     /// Returns the power that counts towards the quorum. It excludes bonuses.
-    #[must_use]
     pub const fn turnout(&self) -> u64 {
         self.yes.saturating_add(self.no).saturating_add(self.abstain)
     }

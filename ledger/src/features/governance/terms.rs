@@ -50,7 +50,6 @@ impl TermRecord {
     }
 
     /// Returns whether the term has not ended at `now`.
-    #[must_use]
     pub fn is_running(&self, now: TimeMs) -> bool {
         self.until.is_none_or(|until| now < until)
     }

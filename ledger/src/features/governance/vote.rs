@@ -35,7 +35,6 @@ pub struct Voted {
 
 impl Vote {
     /// Returns a vote without a reason.
-    #[must_use]
     pub const fn new(proposal: ProposalId, choice: Choice) -> Self {
         Self { proposal, choice, reason: String::new() }
     }

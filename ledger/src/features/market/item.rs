@@ -35,14 +35,12 @@ pub struct Content {
 
 impl Item {
     /// Returns the id of the listing in which `seller` offers this item.
-    #[must_use]
     pub fn listing_id(&self, seller: &AccountId) -> Hash {
         let seller: &[u8] = if Defence::ListingPerSeller.is_on() { &seller.0 } else { &[] };
         Hash::derive("mesh30k listing v1", &[seller, &encode(self)])
     }
 
     /// Returns the blob that a buyer receives, if the item is one.
-    #[must_use]
     pub const fn content(&self) -> Option<Content> {
         match self {
             Self::Model(content) | Self::Data(content) | Self::Program(content) => Some(*content),
@@ -51,13 +49,11 @@ impl Item {
     }
 
     /// Returns whether the item is sold by quantity, from a limited stock.
-    #[must_use]
     pub const fn is_divisible(&self) -> bool {
         matches!(self, Self::Credits)
     }
 
     /// Returns the name of the item's kind.
-    #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Model(_) => "model",

@@ -81,7 +81,6 @@ impl Listing {
     }
 
     /// Returns the price of `quantity` and the market fee on top of it, both rounded up. Returns `None` on overflow.
-    #[must_use]
     pub fn cost(&self, quantity: u64, parameters: &Parameters) -> Option<(Uftns, Uftns)> {
         let millionths = |amount: Uftns, count: u64| {
             u64::try_from(u128::from(amount.0).checked_mul(count.into())?.div_ceil(1_000_000)).ok().map(Uftns)

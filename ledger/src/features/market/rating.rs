@@ -28,7 +28,6 @@ pub struct Rating {
 
 impl Rating {
     /// Returns the weighted mean in thousandths of a star, or `None` if there is no rating.
-    #[must_use]
     pub fn mean_milli(&self) -> Option<u64> {
         let mean = u128::from(self.weighted_stars).saturating_mul(1_000).checked_div(self.weight.0.into())?;
         u64::try_from(mean).ok()
@@ -36,7 +35,6 @@ impl Rating {
 
     /// Returns the score for ranking search results, in thousandths of a star. It is the Bayesian average with a prior of
     /// three stars that weighs 1 FTNS, so cheap ratings barely move it.
-    #[must_use]
     pub fn rank_milli(&self) -> u64 {
         let weighted_stars = self.weighted_stars.saturating_add(PRIOR.0.saturating_mul(NEUTRAL_STARS));
         let weight = Uftns(self.weight.0.saturating_add(PRIOR.0));

@@ -57,7 +57,6 @@ pub struct MemberAdmitted {
 
 impl Application {
     /// Signs the application with the secret key from an invitation token, and with the two keys that it names.
-    #[must_use]
     pub fn sign(
         self,
         context: &ChainContext,
@@ -76,7 +75,6 @@ impl Application {
     }
 
     /// Returns the applicant's account id.
-    #[must_use]
     pub fn account(&self) -> AccountId {
         KeyPolicy::single(self.account_key).account()
     }
@@ -104,9 +102,6 @@ impl Application {
 
 impl AdmitMember {
     /// Checks whether a block at time `now` would admit the applicant. Returns `Ok(Err(..))` with the reason if not.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn check(&self, state: &dyn StateRead, now: TimeMs) -> Result<Result<(), Rejection>, StateError> {
         let tip: Tip = read_or_corrupt(state, keyspace::TIP)?;
         match self.admit(&mut WorkingState::open(state, tip.height.next(), now)?) {

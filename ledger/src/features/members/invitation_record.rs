@@ -29,7 +29,6 @@ pub enum InvitedRole {
 
 impl InvitedRole {
     /// Returns the maximum number of machines that one invitation may admit.
-    #[must_use]
     pub const fn uses_max(self) -> u32 {
         match self {
             Self::Member | Self::Operator => MAX_MEMBERS as u32,
@@ -67,7 +66,6 @@ impl InvitationRecord {
     }
 
     /// Returns whether a machine can join with this invitation at `now`.
-    #[must_use]
     pub fn is_usable(&self, now: TimeMs) -> bool {
         self.uses_left > 0 && now <= self.expires
     }

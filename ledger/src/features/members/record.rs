@@ -39,7 +39,6 @@ impl MemberRecord {
     }
 
     /// Returns whether the member may vote on a proposal that was opened at `opened_at`.
-    #[must_use]
     pub fn may_vote(&self, opened_at: TimeMs) -> bool {
         !self.is_leaving && !self.is_temporary && self.joined <= opened_at
     }

@@ -40,7 +40,6 @@ pub struct ValidatorsSeated {
 
 impl SeatValidators {
     /// Approves `validators` as the successors of the validators of `epoch`.
-    #[must_use]
     pub fn approve(context: &ChainContext, epoch: Epoch, validators: &[NodeId], key: &SecretKey) -> KeyedSignature {
         let signature = key.sign(approval_hash(context, epoch, validators).as_bytes());
         KeyedSignature { key: key.public(), signature }

@@ -21,7 +21,6 @@ pub struct PolicyChange {
 
 impl PolicyChange {
     /// Describes the change.
-    #[must_use]
     pub fn sentences(&self) -> Vec<String> {
         vec![format!("{} is {}", self.target, if self.denied { "denied" } else { "allowed again" })]
     }

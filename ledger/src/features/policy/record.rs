@@ -37,7 +37,6 @@ impl Denial {
     }
 
     /// Returns the error for work that this denial forbids.
-    #[must_use]
     pub const fn rejection(&self) -> Rejection {
         Rejection::Denied { target: self.target, proposal: self.proposal }
     }
@@ -54,14 +53,12 @@ impl Policy {
     }
 
     /// Returns the denial of exactly this target.
-    #[must_use]
     pub fn get(&self, target: &PolicyTarget) -> Option<Denial> {
         self.0.get(target).copied()
     }
 
     /// Returns the denial of an agent, or of the skill that its registered capabilities include. An attached agent
     /// without a skill only acts on events. It still runs a program, so a denial of `run` applies to it.
-    #[must_use]
     pub fn of_agent(&self, agent: AgentId, capabilities: Capabilities) -> Option<Denial> {
         let implied = capabilities.contains(Capabilities::ATTACHED).then_some(Skill::Run);
         let skill = Skill::of(capabilities).or(implied).map(PolicyTarget::Skill);
@@ -69,7 +66,6 @@ impl Policy {
     }
 
     /// Returns the denial of a module, or of the skill that the hash stands for (see [`PolicyTarget::of_module`]).
-    #[must_use]
     pub fn of_module(&self, module: Hash) -> Option<Denial> {
         PolicyTarget::of_module(module).find_map(|target| self.get(&target))
     }

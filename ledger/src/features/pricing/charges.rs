@@ -39,7 +39,6 @@ pub struct Reserve {
 
 impl ChargeTerms {
     /// Returns the current rates. `access` is true if the requester's attested region is on the access list.
-    #[must_use]
     pub fn now(parameters: &Parameters, access: bool, royalty_ppm: u32) -> Self {
         Self {
             carbon_price: parameters.get(Parameter::CarbonPrice),
@@ -49,13 +48,11 @@ impl ChargeTerms {
     }
 
     /// Returns the charge for a footprint in micrograms, rounded up.
-    #[must_use]
     pub fn carbon(&self, carbon_ug: u64) -> Uftns {
         Uftns(self.carbon_price).share_rounded_up(carbon_ug)
     }
 
     /// Returns the reserve needed for a part that costs at most `price`.
-    #[must_use]
     pub fn reserve(&self, price: Uftns) -> Reserve {
         let carbon = price.share_rounded_up(CARBON_RESERVE_PPM).max(MIN_CARBON_RESERVE);
         Reserve {
@@ -68,7 +65,6 @@ impl ChargeTerms {
 
 impl Reserve {
     /// Returns the sum of the three reserves.
-    #[must_use]
     pub const fn total(&self) -> Uftns {
         self.premium.saturating_add(self.royalty).saturating_add(self.carbon)
     }

@@ -40,7 +40,6 @@ pub struct Price {
 
 impl Price {
     /// Returns what the part would cost a requester that also owns the host and the program: the payment to the funds.
-    #[must_use]
     pub const fn unrecoverable(&self) -> Uftns {
         self.carbon.saturating_add(self.premium)
     }
@@ -49,7 +48,6 @@ impl Price {
 /// Computes the price of a part.
 ///
 /// Charges round up; royalties round down. If the reserve is too small, the carbon charge is cut first.
-#[must_use]
 pub fn price(input: &PriceInput) -> Price {
     let PriceInput { base, reserve, carbon_ug, terms } = *input;
     let carbon_due = terms.carbon(carbon_ug);

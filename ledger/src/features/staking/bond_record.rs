@@ -44,7 +44,6 @@ pub struct Unbonding {
 
 impl BondRecord {
     /// Returns the slashable stake for a role, including unbonding stake.
-    #[must_use]
     pub fn answering(&self, role: StakeRole) -> Uftns {
         let bonded = self.bonded.get(&role).copied().unwrap_or_default();
         let leaving = self.unbonding.iter().filter(|part| part.role == role);

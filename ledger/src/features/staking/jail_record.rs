@@ -31,7 +31,6 @@ impl JailRecord {
 
 impl JailRecord {
     /// Returns whether the account is jailed at `now`.
-    #[must_use]
     pub fn is_in_force(&self, now: TimeMs) -> bool {
         now < self.until
     }

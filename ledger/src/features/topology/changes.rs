@@ -24,7 +24,6 @@ pub struct TopologyChanges {
 
 impl TopologyChanges {
     /// Returns whether the topology is unchanged.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -41,13 +41,11 @@ pub struct NodeRecord {
 impl NodeRecord {
     /// Returns whether the node must resubmit its addresses to be marked online again. This applies to an offline node
     /// with no agents, because such a node sends no heartbeats.
-    #[must_use]
     pub const fn must_resubmit_addresses(&self) -> bool {
         self.service.is_away() && self.sector.is_none()
     }
 
     /// Returns whether the node is a volunteer that can become a voter in another sector.
-    #[must_use]
     pub const fn can_take_seat(&self) -> bool {
         let service = &self.service;
         service.is_volunteer && service.is_reachable && !service.is_away() && self.voter_seats < MAX_HUB_SEATS
@@ -88,7 +86,6 @@ impl NodeRecord {
     }
 
     /// Returns whether this node hosts the agent.
-    #[must_use]
     pub fn hosts(&self, agent: AgentId) -> bool {
         self.agents.iter().any(|range| agent.0.checked_sub(range.first.0).is_some_and(|at| at < u64::from(range.count)))
     }
@@ -168,7 +165,6 @@ pub struct SectorRecord {
 
 impl SectorRecord {
     /// Returns the smallest number of lost voters that leaves the sector without a quorum.
-    #[must_use]
     pub fn fatal_losses(&self) -> usize {
         self.voters.len().div_ceil(2)
     }
@@ -194,7 +190,6 @@ pub struct ClusterRecord {
 
 impl ClusterRecord {
     /// Returns the number of agents whose host is online. Only these count against capacity.
-    #[must_use]
     pub fn online_agents(&self) -> usize {
         self.agents.len().saturating_sub(usize::try_from(self.away).unwrap_or(usize::MAX))
     }

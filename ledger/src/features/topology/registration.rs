@@ -70,7 +70,6 @@ impl SignedRegistration {
 
 impl NodeRegistration {
     /// Signs the registration for an account with its transport key.
-    #[must_use]
     pub fn sign(self, context: &ChainContext, account: &AccountId, transport: &SecretKey) -> SignedRegistration {
         let signature = transport.sign(self.message(context, account).as_bytes());
         SignedRegistration { registration: self, signature }

@@ -40,7 +40,6 @@ impl Service {
     }
 
     /// Returns whether the host is offline. Offline hosts are ignored for placement and voting.
-    #[must_use]
     pub const fn is_away(&self) -> bool {
         self.away_since.is_some()
     }
@@ -51,7 +50,6 @@ impl Service {
     }
 
     /// Returns whether the host has been online for [`PROVEN_DAYS`] days.
-    #[must_use]
     pub const fn is_proven(&self) -> bool {
         self.days >= PROVEN_DAYS
     }

@@ -66,13 +66,11 @@ impl ProtocolRecord {
     }
 
     /// Returns the first height above `height` at which a new version became active, if there is one.
-    #[must_use]
     pub fn next_activation(&self, height: Height) -> Option<Height> {
         self.earlier_since.iter().copied().chain([self.since]).find(|since| *since > height)
     }
 
     /// Returns the newest version that `node` is known to support: its last signal, or else the active version.
-    #[must_use]
     pub fn supported_by(&self, node: NodeId) -> u64 {
         self.signals.get(&node).map_or(self.version, |signalled| self.version.max(*signalled))
     }
@@ -99,7 +97,6 @@ impl PendingUpgrade {
 
     /// Returns whether the node must signal its version again. This happens after an upgrade or downgrade, when its
     /// recorded signal differs from `supported`, its newest supported version.
-    #[must_use]
     pub fn awaits_signal(&self, node: NodeId, supported: u64) -> bool {
         let wrong_side = if supported >= self.version { &self.missing } else { &self.ready };
         wrong_side.contains(&node)

@@ -28,7 +28,6 @@ impl EpochRecord {
 impl EpochRecord {
     /// Returns whether evidence from this epoch is still accepted: during the epoch and for `window_ms` (the unbonding
     /// period) after it.
-    #[must_use]
     pub fn accepts_evidence(&self, now: TimeMs, window_ms: u64) -> bool {
         self.ended.is_none_or(|ended| now <= ended.plus_ms(window_ms))
     }

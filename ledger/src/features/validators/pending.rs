@@ -60,19 +60,16 @@ impl PendingSeats {
     pub(crate) const KEY: &'static [u8] = b"cV";
 
     /// Looks up a candidate.
-    #[must_use]
     pub fn candidate(&self, node: NodeId) -> Option<&Candidate> {
         self.candidates.iter().find(|candidate| candidate.seat.node == node)
     }
 
     /// Returns the seats that a readiness check asks: the validators that stay, and the candidates.
-    #[must_use]
     pub fn requested(&self, current: &ValidatorSet) -> Vec<Validator> {
         self.staying(current).chain(self.candidates.iter().map(|candidate| candidate.seat)).collect()
     }
 
     /// Returns the nodes that have not answered the latest check.
-    #[must_use]
     pub fn absent(&self, current: &ValidatorSet) -> BTreeSet<NodeId> {
         let requested = self.requested(current);
         let mut absent: BTreeSet<NodeId> = requested.iter().map(|seat| seat.node).collect();
@@ -87,7 +84,6 @@ impl PendingSeats {
     /// - Only a ready candidate gets a seat. From [`BYZANTINE_SEATS`] validators on, it replaces the first of `overdue`.
     /// - The new set never has two validators, because it would stop if either did. One of the two goes on alone.
     /// - A quorum of the new set is ready.
-    #[must_use]
     pub fn next_set(
         &self,
         current: &ValidatorSet,

@@ -45,7 +45,6 @@ pub struct ReadinessSignalled {
 
 impl SignalReady {
     /// Returns the report of the node with this account and validator key.
-    #[must_use]
     pub fn new(context: &ChainContext, account: &AccountId, block_time: TimeMs, key: &SecretKey) -> Self {
         let signature = key.sign(report_hash(context, account, block_time).as_bytes());
         Self { block_time, proof: KeyedSignature { key: key.public(), signature } }

@@ -20,7 +20,6 @@ use crate::working::{ExecError, WorkingState};
 const VALIDATORS_BYTES_MAX: usize = 16 * 1_024;
 
 /// Returns whether a block's changes end the epoch.
-#[must_use]
 pub fn ends_epoch(changes: &ChangeSet) -> bool {
     changes.contains_key(keyspace::EPOCH)
 }

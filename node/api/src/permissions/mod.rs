@@ -18,7 +18,6 @@ const ONE_SEGMENT: &str = "/one";
 const ALL_SEGMENTS: &str = "/all";
 
 /// Returns whether `/v1/via/{member}` carries requests for `path` to another member. There, they have [`Scope::Jobs`].
-#[must_use]
 pub fn is_carried_via(path: &str) -> bool {
     ["/v1/tasks", "/v1/blob", "/v1/environments", "/v1/data-sets/search"].iter().any(|prefix| path.starts_with(prefix))
 }
@@ -77,7 +76,6 @@ struct RouteTree {
 
 impl Permission {
     /// Returns the permission that a request needs. `method` is in upper case, and `path` has no query.
-    #[must_use]
     pub fn of(method: &str, path: &str) -> Self {
         static TREE: LazyLock<RouteTree> = LazyLock::new(RouteTree::build);
         let method = if method == "HEAD" { "GET" } else { method };
@@ -86,7 +84,6 @@ impl Permission {
     }
 
     /// Returns the scopes that have this permission. The list is empty if tokens do not matter.
-    #[must_use]
     pub const fn scopes(self) -> &'static [Scope] {
         use Scope::{Agent, Calls, Jobs, Login, Owner};
         match self {
@@ -106,7 +103,6 @@ impl Permission {
     }
 
     /// Returns whether a token with `scope` has this permission.
-    #[must_use]
     pub fn is_granted_to(self, scope: Scope) -> bool {
         self.scopes().contains(&scope)
     }

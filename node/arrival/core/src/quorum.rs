@@ -17,13 +17,11 @@ pub struct TrinaryCounts {
 
 impl TrinaryCounts {
     /// Returns the total number of enrolled agents.
-    #[must_use]
     pub fn enrolled(&self) -> u64 {
         self.ready.saturating_add(self.conflict).saturating_add(self.transit)
     }
 
     /// Returns the number of agents whose result is known: ready or in conflict.
-    #[must_use]
     pub fn answered(&self) -> u64 {
         self.ready.saturating_add(self.conflict)
     }

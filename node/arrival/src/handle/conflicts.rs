@@ -37,15 +37,11 @@ impl ArrivalHandle {
     }
 
     /// Returns the context hash for this node's current rules.
-    #[must_use]
     pub fn context_hash(&self, chain: &ChainContext) -> Hash {
         context_hash(chain, &self.0.shared.rules())
     }
 
     /// Reloads the event rules from the ledger, which updates the context hash of the hosted agents.
-    ///
-    /// # Errors
-    /// Fails if the ledger cannot be read.
     pub fn reload_context(&self, agents: &[AgentId]) -> Result<(), EventError> {
         let harness = self.harness();
         for agent in agents.iter().filter(|agent| harness.has(**agent, Fault::WrongContext)) {
@@ -54,7 +50,6 @@ impl ArrivalHandle {
         self.refresh_rules()
     }
 
-    #[must_use]
     pub fn harness(&self) -> &Harness {
         &self.0.shared.harness
     }

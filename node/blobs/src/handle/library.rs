@@ -49,33 +49,26 @@ struct Search {
 
 impl Blobs {
     /// Returns the used part of the quota and the whole quota, in bytes.
-    #[must_use]
     pub fn usage(&self) -> (u64, u64) {
         (self.store.used_bytes(), self.store.capacity.quota_bytes)
     }
 
     /// Returns the space on the file system of the blobs, which may not be that of the ledger. Blocks.
-    ///
-    /// # Errors
-    /// Fails if the file system does not answer.
     pub fn disk(&self) -> Result<DiskReading, BlobError> {
         Ok(self.store.disk()?)
     }
 
     /// Returns the space that each other node's blobs use. Blocks.
-    #[must_use]
     pub fn foreign_usage(&self) -> BTreeMap<NodeId, ForeignUsage> {
         self.store.foreign_usage()
     }
 
     /// Deletes another node's cached blobs, and returns its usage before that. Blocks.
-    #[must_use]
     pub fn remove_foreign(&self, owner: NodeId) -> ForeignUsage {
         self.store.remove_foreign(owner)
     }
 
     /// Lists the pins, the hosted replicas, and up to `unpinned_max` recently used other blobs of this node. Blocks.
-    #[must_use]
     pub fn list(&self, unpinned_max: usize) -> Vec<BlobInfo> {
         let me = self.store.me;
         let pins = &self.repair.pins;
@@ -88,7 +81,6 @@ impl Blobs {
     }
 
     /// Returns the pins without describing their blobs, so it does not read the disk.
-    #[must_use]
     pub fn pins(&self) -> Vec<(BlobRef, PinSettings)> {
         self.repair.pins.all().into_iter().map(|pin| (pin.blob, pin.settings)).collect()
     }
@@ -132,7 +124,6 @@ impl Blobs {
     }
 
     /// Returns the progress of [`Self::obtain`]: the bytes of a file or directory that other nodes have sent. Blocks.
-    #[must_use]
     pub fn received_bytes(&self, hash: Hash) -> u64 {
         self.store.received_bytes(hash)
     }

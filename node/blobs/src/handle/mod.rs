@@ -116,13 +116,11 @@ impl Blobs {
     ///
     /// The first lease after a start, or after the file has changed, hashes the file. That blocks the caller but no other
     /// async task. A damaged blob is dropped.
-    #[must_use]
     pub fn get(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
         self.store.get(owner, blob)
     }
 
     /// Like [`Self::get`], but returns `None` if the blob would have to be hashed first. Does not block.
-    #[must_use]
     pub fn get_if_verified(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
         self.store.get_if_verified(owner, blob)
     }
@@ -164,23 +162,16 @@ impl Blobs {
     }
 
     /// Returns the size of the whole quota.
-    #[must_use]
     pub fn quota_bytes(&self) -> u64 {
         self.store.capacity.quota_bytes
     }
 
     /// Makes a blob durable. Blocks. After a power loss, an unsynced blob may be missing but is never wrong.
-    ///
-    /// # Errors
-    /// Fails if the disk does.
     pub fn sync(&self, lease: &Lease) -> Result<(), BlobError> {
         self.store.sync(std::slice::from_ref(lease))
     }
 
     /// Like [`Self::sync`], but faster than one call for each blob. A blob that is on disk already costs no sync.
-    ///
-    /// # Errors
-    /// Fails if the disk does.
     pub fn sync_all(&self, leases: &[Lease]) -> Result<(), BlobError> {
         self.store.sync(leases)
     }
@@ -188,21 +179,16 @@ impl Blobs {
     /// Hashes a blob again, and drops it if it is damaged. Blocks.
     ///
     /// Also returns `false` if the blob was found damaged earlier in this lease, even if it has been fetched again since.
-    #[must_use]
     pub fn verify(&self, lease: &Lease) -> bool {
         self.store.verify(lease) && !lease.saw_damage()
     }
 
     /// Returns an unused path on the store's file system.
-    #[must_use]
     pub fn temp_file(&self) -> TempFile {
         self.store.temp_file()
     }
 
     /// Returns a temporary file with the content of `source`, which must not change afterwards. Blocks.
-    ///
-    /// # Errors
-    /// Fails if the file can be neither linked nor copied.
     pub fn temp_link(&self, source: &Path) -> Result<TempFile, BlobError> {
         let file = self.temp_file();
         // Not every file system has hard links.
@@ -234,7 +220,6 @@ impl Blobs {
     /// in the last half minute. Does not block, and takes constant time.
     ///
     /// The store gives up the leases of a directory that nobody uses as soon as they are in the way.
-    #[must_use]
     pub fn shared_tree(&self, owner: NodeId, root: &BlobRef) -> Option<Arc<LeasedTree>> {
         self.store.shared_tree(owner, root)
     }
@@ -261,19 +246,16 @@ impl Blobs {
     }
 
     /// Returns whether this node holds a complete blob for `owner`. Reads nothing, so the blob may be damaged.
-    #[must_use]
     pub fn contains(&self, owner: NodeId, blob: &BlobRef) -> bool {
         self.store.peek(owner, blob).is_some_and(|lease| lease.is_complete())
     }
 
     /// Returns how many bytes this node would have to fetch. The files of a directory count once its listing is present.
-    #[must_use]
     pub fn missing_bytes(&self, owner: NodeId, blobs: &[BlobRef]) -> u64 {
         self.store.missing_bytes(owner, blobs)
     }
 
     /// Signs a ticket that lets `grantee` read up to 32 of this node's own blobs, from any node that holds them.
-    #[must_use]
     pub fn ticket(&self, grantee: NodeId, files: &[BlobRef], directories: &[BlobRef], valid: Duration) -> Ticket {
         let blobs: Vec<Hash> =
             files.iter().map(|file| file_only(&file.hash)).chain(directories.iter().map(|tree| tree.hash)).collect();

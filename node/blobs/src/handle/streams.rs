@@ -19,13 +19,11 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 impl Blobs {
     /// Returns whether the store has one of this node's blobs, and must keep it. This does not count as a use.
-    #[must_use]
     pub fn retention(&self, blob: &BlobRef) -> Retention {
         self.store.retention(blob)
     }
 
     /// Protects this node's files and directories from eviction. Blocks, but unlike [`Self::get`] hashes no file.
-    #[must_use]
     pub fn protect(&self, files: &[BlobRef], directories: &[BlobRef]) -> Protection {
         self.store.protect(files, directories)
     }

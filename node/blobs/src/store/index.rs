@@ -26,7 +26,6 @@ const BLOB_BYTES_MIN: u64 = 32 << 10;
 pub(super) type Key = (NodeId, BlobRef);
 
 /// Returns how much of the quota a blob of `size` bytes uses, including its outboard.
-#[must_use]
 pub fn quota_bytes(size: u64) -> u64 {
     size.saturating_add(size / 256).max(BLOB_BYTES_MIN)
 }

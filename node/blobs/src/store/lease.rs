@@ -102,13 +102,11 @@ impl Lease {
         Self { exemption: Some(exemption), ..self }
     }
 
-    #[must_use]
     pub fn blob(&self) -> BlobRef {
         self.stored.blob
     }
 
     /// Returns the path of the content. The file must not be modified.
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.stored.path
     }

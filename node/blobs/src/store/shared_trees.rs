@@ -32,7 +32,6 @@ impl LeasedTree {
     }
 
     /// Returns the lease of the listing.
-    #[must_use]
     pub const fn root(&self) -> &Lease {
         &self.root
     }
@@ -43,7 +42,6 @@ impl LeasedTree {
     }
 
     /// Returns the lease of the listing or the file with this hash.
-    #[must_use]
     pub fn find(&self, hash: &Hash) -> Option<&Lease> {
         if self.root.blob().hash == *hash {
             return Some(&self.root);

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 pub struct TempFile(pub(super) PathBuf);
 
 impl TempFile {
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
     }

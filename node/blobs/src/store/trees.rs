@@ -24,7 +24,6 @@ pub struct DistinctLeases(BTreeMap<BlobRef, Lease>);
 
 impl DistinctLeases {
     /// Returns the leases, ordered by hash.
-    #[must_use]
     pub fn into_vec(self) -> Vec<Lease> {
         self.0.into_values().collect()
     }

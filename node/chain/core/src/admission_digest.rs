@@ -22,9 +22,6 @@ const PROPOSALS: &[u8] = b"gp";
 const UNSETTLED_PROPOSALS: &[u8] = b"gu";
 
 /// Hashes the operators, the members with their accounts and machines, the unused invitations and the proposals.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn admission_digest(state: &dyn StateRead) -> Result<Hash, StateError> {
     let mut parts = vec![encode(&query::network_kind(state)?), encode(&query::operators(state)?)];
     for (key, member) in records::<MemberRecord>(state, MEMBERS)? {
@@ -51,9 +48,6 @@ pub fn admission_digest(state: &dyn StateRead) -> Result<Hash, StateError> {
 
 /// Reverts what the admission of `account` has changed in the [`admission_digest()`]. Does nothing if that member has
 /// another account key, or a transport key that `is_own_transport` rejects.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn undo_admission(
     state: &mut MemoryState,
     account: AccountId,

@@ -43,7 +43,6 @@ pub struct SharedCore {
 
 impl SharedCore {
     /// Wraps `core` for shared use.
-    #[must_use]
     pub fn new(core: Core, hooks: Hooks) -> Self {
         let tip = core.tracker.tip();
         let time_gate = Mutex::new(TimeGate::new(core.faulty_max(), tip.height, tip.time));
@@ -182,7 +181,6 @@ impl SharedCore {
         (self.hooks.wake)();
     }
 
-    #[must_use]
     pub fn now(&self) -> TimeMs {
         (self.hooks.now)()
     }
@@ -201,7 +199,6 @@ pub struct LedgerApp {
 
 impl LedgerApp {
     /// Creates the application from a core and the store that the core writes to.
-    #[must_use]
     pub const fn new(shared: Arc<SharedCore>, store: LedgerStore) -> Self {
         Self { shared, store }
     }

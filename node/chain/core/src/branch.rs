@@ -32,7 +32,6 @@ pub struct BranchPoint {
 
 impl BranchPoint {
     /// Summarises `change`, or returns `None` if it is not a recovery.
-    #[must_use]
     pub fn of(change: &ValidatorSetChange) -> Option<Self> {
         let ValidatorSetChange::Recovery(recovery) = change else { return None };
         let operator = recovery.is_by_operator().then_some(recovery.survivor.account_key);
@@ -65,49 +64,41 @@ pub struct Branch(pub Vec<BranchPoint>);
 
 impl Branch {
     /// Returns the branch of a chain with these validator-set changes.
-    #[must_use]
     pub fn of(changes: &[ValidatorSetChange]) -> Self {
         Self(changes.iter().filter_map(BranchPoint::of).collect())
     }
 
     /// Returns a hash that is equal on two nodes exactly if they follow the same branch.
-    #[must_use]
     pub fn id(&self) -> Hash {
         Hash::of(&encode(&self.0))
     }
 
     /// Returns the branch with the first `count` recoveries.
-    #[must_use]
     pub fn prefix(&self, count: usize) -> Self {
         Self(self.0.iter().take(count).cloned().collect())
     }
 
     /// Returns the prefix that has this id. It may be the whole branch.
-    #[must_use]
     pub fn prefix_with_id(&self, id: Hash) -> Option<Self> {
         (0..=self.0.len()).rev().map(|count| self.prefix(count)).find(|prefix| prefix.id() == id)
     }
 
     /// Returns the number of recoveries that both branches have.
-    #[must_use]
     pub fn shared_with(&self, other: &Self) -> usize {
         self.0.iter().zip(&other.0).take_while(|(own, theirs)| own == theirs).count()
     }
 
     /// Returns the recovery that ends `round`.
-    #[must_use]
     pub fn end_of(&self, round: Round) -> Option<&BranchPoint> {
         self.0.iter().find(|point| point.round > round)
     }
 
     /// Returns whether the recovery that ends `round` leaves out this block.
-    #[must_use]
     pub fn drops(&self, round: Round, height: Height, block: BlockId) -> bool {
         self.end_of(round).is_some_and(|end| end.drops(height, block))
     }
 
     /// Returns `false` if `change` is a recovery that does not belong to this branch.
-    #[must_use]
     pub fn admits(&self, change: &ValidatorSetChange) -> bool {
         BranchPoint::of(change).is_none_or(|point| self.0.contains(&point))
     }

@@ -30,7 +30,6 @@ pub struct BlockRequest {
 
 impl CatchUp {
     /// Starts the timer.
-    #[must_use]
     pub const fn new(now: TimeMs) -> Self {
         Self { height: Height(0), since: now, attempt: 0 }
     }

@@ -47,7 +47,6 @@ pub enum ChunkOutcome {
 
 impl ChunkOutcome {
     /// Returns the metric label for this outcome.
-    #[must_use]
     pub const fn label(self) -> &'static str {
         match self {
             Self::Kept => "kept",
@@ -167,7 +166,6 @@ pub struct ChunkPlan<P> {
 
 impl<P: Copy + Ord> ChunkPlan<P> {
     /// Creates a plan with all chunks missing and no sources.
-    #[must_use]
     pub fn new(chunks: usize) -> Self {
         Self {
             missing: (0..chunks).collect(),
@@ -191,44 +189,37 @@ impl<P: Copy + Ord> ChunkPlan<P> {
     }
 
     /// Returns whether `peer` is a current source.
-    #[must_use]
     pub fn is_source(&self, peer: &P) -> bool {
         self.sources.contains_key(peer)
     }
 
     /// Returns whether `chunk` is still missing.
-    #[must_use]
     pub fn is_missing(&self, chunk: usize) -> bool {
         self.missing.contains(&chunk)
     }
 
     /// Returns the number of missing chunks.
-    #[must_use]
     pub fn missing(&self) -> usize {
         self.missing.len()
     }
 
     /// Returns whether all chunks have arrived.
-    #[must_use]
     pub fn is_complete(&self) -> bool {
         self.missing.is_empty()
     }
 
     /// Returns whether chunks are missing but no sources remain.
-    #[must_use]
     pub fn is_stuck(&self) -> bool {
         !self.is_complete() && self.sources.is_empty()
     }
 
     /// Returns the time for which the download has kept no chunk, in ms.
-    #[must_use]
     pub fn idle_ms(&self, now: TimeMs) -> u64 {
         self.idle_since.map_or(0, |since| now.since_ms(since))
     }
 
     /// Returns how far the download is behind its minimum rate, in ms. Unlike [`Self::idle_ms`], this also grows if a
     /// source sends one chunk before each stall timeout.
-    #[must_use]
     pub fn lag_ms(&self, now: TimeMs) -> u64 {
         self.lags_from.map_or(0, |from| now.0.saturating_sub(from.0))
     }
@@ -269,7 +260,6 @@ impl<P: Copy + Ord> ChunkPlan<P> {
     }
 
     /// Returns the time at which [`Self::due`] should be called again if no response arrives.
-    #[must_use]
     pub fn next_wakeup(&self) -> Option<TimeMs> {
         self.on_time().map(|(_, request)| request.since.plus_ms(LATE_MS)).min()
     }

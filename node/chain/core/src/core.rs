@@ -111,7 +111,6 @@ pub struct Core {
 
 impl Core {
     /// Creates a core on top of the last final block of `store`.
-    #[must_use]
     pub fn new(tracker: ChainTracker, proposer: Proposer, store: LedgerStore, signatures: Arc<SignatureCache>) -> Self {
         Self {
             tracker,
@@ -172,7 +171,6 @@ impl Core {
     /// Returns the state after the last executed block, whether final or not.
     ///
     /// A clone is cheap and does not change as blocks are finalised.
-    #[must_use]
     pub const fn state(&self) -> &Overlay<LedgerStore> {
         &self.overlay
     }
@@ -185,7 +183,6 @@ impl Core {
     /// Returns whether another entry may be applied now.
     ///
     /// This is the backpressure on Raft: entries wait until a block is finalised or disk space is available.
-    #[must_use]
     pub fn has_room(&self) -> bool {
         !self.is_read_only && (self.tracker.has_room() || self.tracker.halted().is_some() || self.has_ended)
     }
@@ -209,7 +206,6 @@ impl Core {
     }
 
     /// Returns the mode last set by [`Self::set_read_only`].
-    #[must_use]
     pub const fn is_read_only(&self) -> bool {
         self.is_read_only
     }
@@ -368,13 +364,11 @@ impl Core {
     }
 
     /// Returns the number of transactions in executed, non-final blocks.
-    #[must_use]
     pub fn unfinal_transactions(&self) -> usize {
         self.executed.iter().map(|executed| executed.stored.transactions.len()).sum()
     }
 
     /// Returns whether any action is queued.
-    #[must_use]
     pub fn has_actions(&self) -> bool {
         !self.actions.is_empty()
     }
@@ -416,14 +410,12 @@ impl Core {
     }
 
     /// Returns the height of the executed, non-final block that contains this transaction.
-    #[must_use]
     pub fn ordered(&self, id: &TxId) -> Option<Height> {
         let holds = |executed: &&Executed| executed.stored.transactions.contains(id);
         self.executed.iter().find(holds).map(|executed| executed.block.header.height)
     }
 
     /// Returns the height and timestamp of the last executed block.
-    #[must_use]
     pub fn tip_header(&self) -> (Height, TimeMs) {
         match self.executed.back() {
             Some(executed) => (executed.block.header.height, executed.block.header.time),
@@ -433,19 +425,16 @@ impl Core {
 
     /// Returns whether the core has executed its last block: one that ends the epoch or activates an unsupported
     /// protocol version.
-    #[must_use]
     pub fn is_epoch_over(&self) -> bool {
         self.has_ended || self.is_outdated || self.executed.back().is_some_and(|last| ends_epoch(&last.changes))
     }
 
     /// Returns whether the core's last block is final. Later blocks need a new core.
-    #[must_use]
     pub const fn has_ended(&self) -> bool {
         self.has_ended
     }
 
     /// Decides whether this validator, as the leader of `term`, should propose a block now.
-    #[must_use]
     pub(crate) fn decide(&self, now: TimeMs, term: u64, may_sign: bool, waiting: usize, timing: Timing) -> Decision {
         let (tip_height, tip_time) = self.tip_header();
         let view = ProposerView {

@@ -8,7 +8,6 @@ use mesh30k_ledger::types::{Height, NetworkKind, TimeMs};
 
 /// Returns how long the only validator listens for nodes with later blocks, in ms. The members of a private mesh redial
 /// it every second. Other nodes do so every five seconds, and may try other hubs first.
-#[must_use]
 pub const fn listen_ms(kind: NetworkKind) -> u64 {
     if kind.is_membership_closed() { 8_000 } else { 20_000 }
 }
@@ -61,7 +60,6 @@ pub struct FenceWatch {
 
 impl FenceWatch {
     /// Starts watching at the monotonic time `now`.
-    #[must_use]
     pub fn new(fence: Fence, kind: NetworkKind, now: TimeMs) -> Self {
         Self { fence, listens_until: now.plus_ms(listen_ms(kind)), caught_up_at: None, highest_seen: None }
     }

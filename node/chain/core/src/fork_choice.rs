@@ -69,7 +69,6 @@ pub struct ForkChoice<'a> {
 
 impl ForkChoice<'_> {
     /// Compares the branch of `peer` with this node's, at the first recovery in which they differ.
-    #[must_use]
     pub fn judge(&self, peer: &PeerBranch) -> ForkVerdict {
         let shared = self.own.shared_with(&peer.branch);
         let own_next = self.own.0.get(shared);

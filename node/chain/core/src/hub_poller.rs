@@ -120,7 +120,6 @@ impl HubPoller {
     }
 
     /// Records that a probe of `hub` delivered a new block that is `age_ms` old. May return a hub to deprioritise.
-    #[must_use]
     pub fn on_overtaken(&self, hub: NodeId, age_ms: u64) -> Option<NodeId> {
         self.open.map(|open| open.hub).filter(|polled| *polled != hub && age_ms >= LATE_BLOCK_MS)
     }

@@ -33,7 +33,6 @@ impl MemberListAcks {
     }
 
     /// Returns those of `members` that have not been seen to have exactly that list.
-    #[must_use]
     pub fn missing(&self, members: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let is_observed = *members == self.members;
         members.iter().copied().filter(|node| !is_observed || !self.acked.contains(node)).collect()

@@ -24,7 +24,6 @@ pub struct MemberRates {
 
 impl MemberRates {
     /// Returns whether the share's bucket has room for another transaction.
-    #[must_use]
     pub fn allows(&self, share: Share, now: TimeMs) -> bool {
         let latest = now.plus_ms(BURST_BYTES / RATE_KB_PER_S);
         self.empty_at.get(&share).is_none_or(|empty_at| *empty_at <= latest)

@@ -361,13 +361,11 @@ impl Mempool {
     }
 
     /// Returns the number of pending transactions.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.ids.len()
     }
 
     /// Returns whether the pool is empty.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ids.is_empty()
     }
@@ -378,13 +376,11 @@ impl Mempool {
     }
 
     /// Returns whether this transaction is pending.
-    #[must_use]
     pub fn contains(&self, id: &TxId) -> bool {
         self.ids.contains(id)
     }
 
     /// Returns whether a transaction from `account` with this nonce is pending.
-    #[must_use]
     pub fn holds_nonce(&self, account: &AccountId, nonce: u64) -> bool {
         self.accounts.get(account).is_some_and(|own| own.waiting().contains_key(&nonce))
     }
@@ -396,13 +392,11 @@ impl Mempool {
     }
 
     /// Returns the pending transaction from `account` with this nonce.
-    #[must_use]
     pub fn get(&self, account: &AccountId, nonce: u64) -> Option<&SignedTransaction> {
         self.accounts.get(account)?.get(nonce)
     }
 
     /// Returns whether the next transaction of some account arrived at or before `since`.
-    #[must_use]
     pub fn has_older(&self, since: TimeMs) -> bool {
         self.accounts.values().any(|own| {
             own.waiting().first_key_value().is_some_and(|(nonce, first)| own.is_gapless(*nonce) && first.since <= since)
@@ -411,7 +405,6 @@ impl Mempool {
 
     /// Returns whether a pending transaction has no nonce gap before it. One behind a gap cannot be included, so it
     /// costs its sender nothing.
-    #[must_use]
     pub fn is_gapless(&self, account: &AccountId, nonce: u64) -> bool {
         self.accounts.get(account).is_some_and(|own| own.is_gapless(nonce))
     }
@@ -450,7 +443,6 @@ impl Mempool {
     /// whose last transaction in the batch is exempt itself.
     ///
     /// During a global freeze, the ledger accepts a frozen transaction only together with an exempt one that it blocks.
-    #[must_use]
     pub fn blocked_exempt(&self, batch: &[SignedTransaction]) -> Vec<SignedTransaction> {
         let mut last_nonces: BTreeMap<AccountId, u64> = BTreeMap::new();
         for signed in batch {
@@ -464,7 +456,6 @@ impl Mempool {
     }
 
     /// Describes the transactions that have waited for at least `min_ms`.
-    #[must_use]
     pub fn pending_for(&self, now: TimeMs, min_ms: u64) -> Vec<PendingTransaction> {
         let mut pending = Vec::new();
         for (&account, own) in &self.accounts {

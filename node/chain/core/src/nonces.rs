@@ -82,7 +82,6 @@ pub enum Fate {
 impl InFlight {
     /// Returns the transaction's fate. The caller must look for the transaction in the final blocks after it has read
     /// `view`, and ignore the result if it is there.
-    #[must_use]
     pub fn fate(&self, view: &AccountView) -> Fate {
         if view.next_nonce <= self.nonce {
             if view.time > self.valid_until { Fate::Dead } else { Fate::Pending }

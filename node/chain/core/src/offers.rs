@@ -113,7 +113,6 @@ pub struct Offers<P> {
 impl<P: Copy + Ord> Offers<P> {
     /// Creates an empty collection. `window_blocks` is how far a snapshot may be behind the newest offer. `seed`
     /// breaks ties, and must differ between nodes.
-    #[must_use]
     pub const fn new(window_blocks: u64, seed: u64) -> Self {
         Self { window_blocks, seed, asked: BTreeMap::new(), first_at: None }
     }
@@ -189,7 +188,6 @@ impl<P: Copy + Ord> Offers<P> {
     }
 
     /// Returns a peer whose snapshot could replace `content`, with that snapshot's height. `turn` rotates over them.
-    #[must_use]
     pub fn rival(&self, content: Hash, turn: usize) -> Option<(P, Height)> {
         let latest = self.offers().map(|(.., offer)| offer.place()).max();
         let others = self.offers().filter(|(_, offered, offer)| *offered != content && Some(offer.place()) == latest);
@@ -199,7 +197,6 @@ impl<P: Copy + Ord> Offers<P> {
 
     /// Returns whether to abandon a download of this many chunks, because a much smaller snapshot is offered now.
     /// [`Self::next_step`] then selects another one.
-    #[must_use]
     pub fn is_oversized(&self, chunks: usize) -> bool {
         chunks > chunks_max(&self.recent())
     }
@@ -220,19 +217,16 @@ impl<P: Copy + Ord> Offers<P> {
     }
 
     /// Returns the peers that offer this snapshot.
-    #[must_use]
     pub fn sources(&self, content: Hash) -> Vec<P> {
         self.offers().filter(|(_, offered, _)| *offered == content).map(|(peer, ..)| peer).collect()
     }
 
     /// Returns one of the offers of this snapshot.
-    #[must_use]
     pub fn offer(&self, content: Hash) -> Option<&Offer> {
         self.offers().find(|(_, offered, _)| *offered == content).map(|(.., offer)| offer)
     }
 
     /// Returns whether `peer` is banned or has used up its retries.
-    #[must_use]
     pub fn is_spent(&self, peer: &P) -> bool {
         self.asked.get(peer).is_some_and(|one| match one.answer {
             Answer::Excluded => true,
@@ -242,7 +236,6 @@ impl<P: Copy + Ord> Offers<P> {
     }
 
     /// Returns whether any request or retry is still outstanding.
-    #[must_use]
     pub fn may_hear_more(&self, now: TimeMs) -> bool {
         self.asked.values().any(|one| match one.answer {
             Answer::Waiting => true,
@@ -252,7 +245,6 @@ impl<P: Copy + Ord> Offers<P> {
     }
 
     /// Returns the next step.
-    #[must_use]
     pub fn next_step(&self, now: TimeMs) -> NextStep {
         let is_gathered = self.first_at.is_some_and(|first| now >= first.plus_ms(GATHER_MS));
         if let Some((content, offer)) = self.best() {

@@ -19,14 +19,12 @@ pub struct RebroadcastTimer {
 
 impl RebroadcastTimer {
     /// Returns whether overdue transactions may be rebroadcast now.
-    #[must_use]
     pub fn is_due(&self, now: TimeMs, tip: Height) -> bool {
         !self.is_backing_off(tip) || now >= self.next_at
     }
 
     /// Returns whether the chain seems stalled. The last leader is then useless, and the next rebroadcast is far off,
     /// so a new transaction should go to all validators.
-    #[must_use]
     pub fn is_backing_off(&self, tip: Height) -> bool {
         tip == self.tip && self.sent >= PROMPT_REBROADCASTS
     }

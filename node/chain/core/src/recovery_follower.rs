@@ -66,9 +66,6 @@ impl ValidatorSetProof {
     /// the last change.
     ///
     /// Only the changes in this proof need to be in memory, regardless of the length of the chain's history.
-    ///
-    /// # Errors
-    /// Returns a [`ValidatorSetProofError`] if the proof is invalid.
     pub fn verify(&self, mut authority: Authority) -> Result<Authority, ValidatorSetProofError> {
         let known = authority.place();
         let ahead = self.validator_set_changes.iter().skip_while(|handover| handover.leads_to() <= known);
@@ -85,7 +82,6 @@ impl ValidatorSetProof {
     }
 
     /// Returns the last block on `branch` whose existence the proof shows, starting from the validator set `authority`.
-    #[must_use]
     pub fn proven_height(&self, authority: Authority, branch: &Branch) -> Option<Height> {
         let known = authority.place();
         self.verify(authority).ok()?;
@@ -103,9 +99,6 @@ impl ValidatorSetProof {
     /// Returns whether a node with this final state must ignore the proof, because it contains a recovery that drops a
     /// final block, or that a removed member or replaced operators signed. [`Self::verify`] cannot detect these,
     /// because it has no state.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn contradicts(&self, state: &dyn StateRead) -> Result<bool, StateError> {
         let round = query::tip(state)?.round;
         for handover in self.validator_set_changes.iter().filter(|handover| handover.leads_to().1 > round) {
@@ -123,9 +116,6 @@ impl ValidatorSetProof {
 
     /// Returns the restart that ends the round of `authority`, if the current operators in this final `state` signed it,
     /// and it drops the last block of that state. Only the node's owner may decide to follow it.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn restart_that_drops_tip(
         &self,
         authority: Authority,
@@ -191,7 +181,6 @@ impl RecoveryFollower {
 
     /// Returns whether `block` is the next block and is retained by the restart command. A retained block needs no
     /// quorum of votes, but its certificate must be valid otherwise, because the node stores it and serves it in proofs.
-    #[must_use]
     pub fn keeps(&self, tip: &FinalTip, block: &Block, certificate: &Certificate) -> bool {
         let Some((change, voters)) = &self.next else { return false };
         let Some(terms) = change.restart_terms() else { return false };

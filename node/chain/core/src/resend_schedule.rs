@@ -48,7 +48,6 @@ impl<K, H> Default for ResendSchedule<K, H> {
 
 impl<K: Copy + Ord, H: Copy + Eq> ResendSchedule<K, H> {
     /// Returns the connected `hubs` in the order in which they get a transaction.
-    #[must_use]
     pub fn order(&self, mut hubs: Vec<H>) -> Vec<H> {
         let first = hubs.iter().position(|hub| Some(*hub) == self.preferred);
         hubs.rotate_left(first.unwrap_or(0));

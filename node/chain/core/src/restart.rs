@@ -192,7 +192,6 @@ impl Restart {
 
     /// Returns the compact form of the command, in which the statements are replaced by their hash. This form is small
     /// enough to include in every finality proof.
-    #[must_use]
     pub fn terms(&self) -> RestartTerms {
         RestartTerms {
             context: self.context,
@@ -208,7 +207,6 @@ impl Restart {
     }
 
     /// Returns the hash that operators sign. It covers the whole command, including the hash of the statements.
-    #[must_use]
     pub fn signing_hash(&self) -> Hash {
         self.terms().signing_hash()
     }
@@ -224,7 +222,6 @@ impl Restart {
     }
 
     /// Signs the command with one operator's key. Operators sign separately and offline.
-    #[must_use]
     pub fn sign(&self, key: &SecretKey) -> KeyedSignature {
         KeyedSignature { key: key.public(), signature: key.sign(self.signing_hash().as_bytes()) }
     }
@@ -303,7 +300,6 @@ impl SignedRestart {
     }
 
     /// Converts the command to a validator-set change. Other nodes need only the genesis to verify it.
-    #[must_use]
     pub fn handover(&self) -> ValidatorSetChange {
         ValidatorSetChange::Restart(SignedRestartTerms {
             terms: self.command.terms(),

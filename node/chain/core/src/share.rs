@@ -21,9 +21,6 @@ pub enum Share {
 
 impl Share {
     /// Returns the share of `account`, or `None` unless it is a plain member.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn of_plain_member(state: &dyn StateRead, account: &AccountId) -> Result<Option<Self>, StateError> {
         let Some(node) = query::node_of_account(state, account)? else { return Ok(None) };
         let Some(member) = query::member(state, node)? else { return Ok(None) };

@@ -43,9 +43,6 @@ pub enum SnapshotFailed {
 
 impl SnapshotView<'_> {
     /// Returns the chunk at `index` in the manifest, or `None` if the index is out of range.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn chunk(&self, index: usize) -> Result<Option<Vec<u8>>, SnapshotFailed> {
         let Some(start) = self.starts.get(index) else { return Ok(None) };
         let mut chunker = Chunker::new();

@@ -27,7 +27,6 @@ pub struct SpeedTests {
 
 impl SpeedTests {
     /// Creates the state of a download of `chunks` chunks that starts `now`.
-    #[must_use]
     pub const fn new(now: TimeMs, chunks: usize) -> Self {
         Self { started: now, chunks, count: 0, next_at: now, is_outpaced: false }
     }
@@ -54,7 +53,6 @@ impl SpeedTests {
     }
 
     /// Returns for how long the download counts as stalled, in ms. It has kept no chunk for `idle_ms`.
-    #[must_use]
     pub fn stalled_ms(&self, idle_ms: u64, lag_ms: u64) -> u64 {
         if self.is_outpaced {
             idle_ms.max(lag_ms)
@@ -69,7 +67,6 @@ impl SpeedTests {
 
 /// Returns how far a download in a private mesh is behind a rate of 1 MiB of decoded entries per second, in ms. Without
 /// a minimum rate, a forged chunk list could hold the node for hours with one chunk before each stall timeout.
-#[must_use]
 pub const fn untrusted_lag_ms(elapsed_ms: u64, memory_bytes: usize) -> u64 {
     let mib = (memory_bytes >> 20) as u64;
     elapsed_ms.saturating_sub(mib.saturating_mul(UNTRUSTED_MS_PER_MIB))

@@ -42,9 +42,6 @@ pub struct Claim {
 
 impl Claim {
     /// Returns the claim of `tx`, or `None` unless its sender is a plain member.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn of(state: &dyn StateRead, tx: &Transaction) -> Result<Option<Self>, StateError> {
         let Some(share) = Share::of_plain_member(state, &tx.account)? else { return Ok(None) };
         let mut claim = Self {
@@ -87,9 +84,6 @@ pub struct StateQuota {
 
 impl StateQuota {
     /// Scans the state. A share is full once its records have `share_bytes_max`.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn measure(state: &dyn StateRead, share_bytes_max: u64) -> Result<Self, StateError> {
         let shares = Shares::read(state)?;
         let mut sizes: BTreeMap<Share, u64> = BTreeMap::new();

@@ -102,7 +102,6 @@ pub struct LedgerStore {
 
 impl LedgerStore {
     /// Opens the state in `kv` with a record cache of `records_bytes` bytes.
-    #[must_use]
     pub fn with_records(kv: Arc<dyn KvStore>, records_bytes: usize) -> Self {
         let cache = Arc::new(StateCache::new(records_bytes));
         Self {
@@ -118,7 +117,6 @@ impl LedgerStore {
     }
 
     /// Opens the state in `kv` with a small record cache.
-    #[must_use]
     pub fn new(kv: Arc<dyn KvStore>) -> Self {
         Self::with_records(kv, RECORDS_BYTES)
     }
@@ -138,9 +136,6 @@ impl LedgerStore {
     }
 
     /// Replaces the whole state with the genesis state, or with a verified snapshot taken at block `tip`.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn replace_state(&self, changes: &ChangeSet, tip: Option<&FinalTip>) -> Result<(), StoreError> {
         self.replace_state_at(changes, tip, None)
     }
@@ -202,9 +197,6 @@ impl LedgerStore {
     ///
     /// The write is not fsynced. The block can be recovered from the Raft log or from peers, and the single WAL keeps
     /// writes in order.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn commit(&self, block: &FinalBlock<'_>) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         put_changes(&mut batch, block.changes);
@@ -213,9 +205,6 @@ impl LedgerStore {
 
     /// Like [`Self::commit`], but with an injected bug: it writes the state and the tip separately, so a crash can tear
     /// the commit.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub(crate) fn commit_torn(&self, block: &FinalBlock<'_>) -> Result<(), StoreError> {
         let mut state = WriteBatch::new();
         put_changes(&mut state, block.changes);
@@ -266,9 +255,6 @@ impl LedgerStore {
     }
 
     /// Returns the height, id, commitment and timestamp of the last final block, or `None` at genesis.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn final_tip(&self) -> Result<Option<FinalTip>, StoreError> {
         let Some(bytes) = self.kv.get(Table::Misc, TIP_KEY)? else { return Ok(None) };
         let (height, block, commitment, time) =
@@ -277,9 +263,6 @@ impl LedgerStore {
     }
 
     /// Returns the Raft log position of the last final block.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn final_position(&self) -> Result<Option<LogPosition>, StoreError> {
         let Some(bytes) = self.kv.get(Table::Misc, POSITION_KEY)? else { return Ok(None) };
         let (term, index) =
@@ -289,9 +272,6 @@ impl LedgerStore {
 
     /// Advances the position from which the Raft log is replayed after a restart. Used when the state has advanced
     /// through block sync instead of the log.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn advance_position(&self, position: LogPosition) -> Result<(), StoreError> {
         if self.final_position()? >= Some(position) {
             return Ok(());
@@ -302,17 +282,11 @@ impl LedgerStore {
     }
 
     /// Returns whether this node has ever created a sign log.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn has_signed(&self) -> Result<bool, StoreError> {
         Ok(self.kv.get(Table::Misc, SIGNED_KEY)?.is_some())
     }
 
     /// Records that the sign log has been created.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn mark_signed(&self) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         batch.put(Table::Misc, SIGNED_KEY.to_vec(), Vec::new());
@@ -320,9 +294,6 @@ impl LedgerStore {
     }
 
     /// Stores this validator's recovery statement.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub(crate) fn store_statement(&self, statement: &SignedStatement) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         batch.put(Table::Misc, STATEMENT_KEY.to_vec(), encode(statement));
@@ -330,9 +301,6 @@ impl LedgerStore {
     }
 
     /// Returns this validator's most recent recovery statement.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn statement(&self) -> Result<Option<SignedStatement>, StoreError> {
         let Some(bytes) = self.kv.get(Table::Misc, STATEMENT_KEY)? else { return Ok(None) };
         decode(&bytes, RESTART_BYTES_MAX).map(Some).map_err(|error| corrupt("the recovery statement", &error))
@@ -342,9 +310,6 @@ impl LedgerStore {
     /// given.
     ///
     /// The stored log position is cleared, because the new round has its own Raft group and log.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub(crate) fn write_set_change(
         &self,
         changes: &ChangeSet,
@@ -363,27 +328,18 @@ impl LedgerStore {
     }
 
     /// Returns the restart command most recently applied on this node.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn last_restart(&self) -> Result<Option<SignedRestart>, StoreError> {
         let Some(bytes) = self.kv.get(Table::Misc, RESTART_KEY)? else { return Ok(None) };
         decode(&bytes, RESTART_BYTES_MAX).map(Some).map_err(|error| corrupt("the restart command", &error))
     }
 
     /// Returns the final block at `height`, if it is stored.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn block(&self, height: Height) -> Result<Option<StoredBlock>, StoreError> {
         let Some(bytes) = self.kv.get(Table::Blocks, &block_key(height))? else { return Ok(None) };
         decode(&bytes, STORED_BLOCK_BYTES_MAX).map(Some).map_err(|error| corrupt("a block", &error))
     }
 
     /// Returns the block height and the index within the block of a final transaction.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn transaction(&self, id: &TxId) -> Result<Option<(Height, usize)>, StoreError> {
         let Some(bytes) = self.kv.get(Table::Blocks, &prefixed(TRANSACTION_PREFIX, id.as_bytes()))? else {
             return Ok(None);
@@ -393,9 +349,6 @@ impl LedgerStore {
     }
 
     /// Returns the positions of the last `limit` transactions that `account` sent or received, newest first.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn history(&self, account: &AccountId, limit: usize) -> Result<Vec<(Height, usize)>, StoreError> {
         let prefix = prefixed(ACCOUNT_PREFIX, &account.0);
         let found = self.kv.scan_prefix(Table::Blocks, &prefix, &prefix, ScanLimit::entries(limit))?;

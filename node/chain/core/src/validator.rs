@@ -139,7 +139,6 @@ impl<F: SignFile> Validator<F> {
     }
 
     /// Returns whether a write to the sign log has failed. Only a new validator with a reopened log can then sign.
-    #[must_use]
     pub const fn has_write_failed(&self) -> bool {
         self.has_write_failed
     }
@@ -152,7 +151,6 @@ impl<F: SignFile> Validator<F> {
     }
 
     /// Returns whether [`Self::record_leadership`] has yet to be called for `term`.
-    #[must_use]
     pub fn is_new_leader(&self, term: u64) -> bool {
         self.led_term.is_none_or(|(known, _)| known != term)
     }

@@ -31,7 +31,6 @@ pub struct Watchdog(AtomicU64);
 
 impl Watchdog {
     /// Creates a watchdog that starts at `now`. Any monotonic clock will do.
-    #[must_use]
     pub fn new(now: TimeMs) -> Arc<Self> {
         Arc::new(Self(AtomicU64::new(now.0)))
     }

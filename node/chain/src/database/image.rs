@@ -22,9 +22,6 @@ pub struct LedgerImage {
 impl LedgerImage {
     /// Takes and verifies an image of the database in the data directory `dir`. The empty directory `scratch` must
     /// outlive the image, and should be on the same file system.
-    ///
-    /// # Errors
-    /// The database is missing, damaged or unreadable.
     pub fn take(dir: &Path, scratch: &Path) -> Result<Self, DatabaseError> {
         let kv: Arc<dyn KvStore> = Arc::new(RocksStore::open_image(&dir.join("db"), &scratch.join("db"))?);
         let height = inspect::verify(&kv)?.ok_or_else(|| StoreError::Corrupt { reason: "it is empty".to_owned() })?;
@@ -32,17 +29,11 @@ impl LedgerImage {
     }
 
     /// Returns the node that is registered with `account`.
-    ///
-    /// # Errors
-    /// The state cannot be read.
     pub fn node_of(&self, account: &AccountId) -> Result<Option<NodeId>, DatabaseError> {
         Ok(query::node_of_account(&self.store, account)?)
     }
 
     /// Writes the state and the history, as the file from which [`open`](super::open) builds a database.
-    ///
-    /// # Errors
-    /// The ledger cannot be read, or `out` fails.
     pub fn write(&self, out: impl Write) -> Result<(), DatabaseError> {
         copy::write(&self.store, copy::History::Kept, out)
     }

@@ -21,9 +21,6 @@ use super::{copy, inspect};
 const LATER_BLOCKS: &str = "Later blocks are lost unless another node has them";
 
 /// Opens the database, repairs it, and fences the node if it may have forgotten a vote. Blocks.
-///
-/// # Errors
-/// Returns a [`DatabaseError`].
 pub fn open(
     data: &DataDir,
     genesis: &Genesis,

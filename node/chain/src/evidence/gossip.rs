@@ -36,7 +36,6 @@ impl EvidenceStore {
     ///
     /// New, valid evidence is written to disk before this returns, and only then relayed. A peer that relays invalid
     /// evidence is penalised.
-    #[must_use]
     pub fn on_gossip(&self, from: PeerId, data: &[u8]) -> ValidationResult {
         let decoded = Evidence::decode(data)
             .map_err(|error| if error.is_unknown_variant() { Refusal::Useless } else { Refusal::False });

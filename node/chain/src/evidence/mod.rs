@@ -109,7 +109,6 @@ impl EvidenceStore {
     }
 
     /// Returns all evidence that this node holds against validators, in height order.
-    #[must_use]
     pub fn rows(&self) -> Vec<EvidenceRow> {
         let mut entries = self.entries();
         entries.settle(self);

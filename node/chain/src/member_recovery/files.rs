@@ -82,9 +82,6 @@ pub enum AskError {
 
 /// Asks the node with the data directory `dir` to carry out `action`. Blocks until the node answers or
 /// `is_running` returns `false`.
-///
-/// # Errors
-/// Returns an [`AskError`].
 pub fn ask(dir: &Path, action: Action, is_running: impl Fn() -> bool) -> Result<Reply, AskError> {
     let sent = TimeMs(clock::wall_ms());
     let started = clock::monotonic();

@@ -12,9 +12,6 @@ use super::LedgerReader;
 
 impl LedgerReader {
     /// Returns whether `peer` is an operator of this private mesh.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn is_operator(&self, peer: &PeerId) -> Result<bool, StateError> {
         let Some(node) = self.roster().node_of(peer) else { return Ok(false) };
         self.read(|state| {
@@ -24,9 +21,6 @@ impl LedgerReader {
     }
 
     /// Returns whether a node was removed from a private mesh, but stays connected until it is replaced as a validator.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
     pub fn is_leaving(&self, node: NodeId) -> Result<bool, StateError> {
         if !self.genesis().kind().is_membership_closed() {
             return Ok(false);
@@ -36,7 +30,6 @@ impl LedgerReader {
     }
 
     /// Returns whether a node's requests must be refused, because it is leaving or its record cannot be read.
-    #[must_use]
     pub fn must_refuse(&self, node: NodeId) -> bool {
         self.is_leaving(node).unwrap_or_else(|error| {
             tracing::warn!(rate_limited = true, %error, %node, "cannot read a member's record; refusing its request");

@@ -41,9 +41,6 @@ fn failed(error: StoreError) -> StateError {
 
 impl LedgerReader {
     /// Returns the receipt that proves a final transaction.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn receipt(&self, id: &TxId) -> Result<Option<Receipt>, StateError> {
         let store = self.store();
         let Some((height, index)) = store.transaction(id).map_err(failed)? else { return Ok(None) };
@@ -61,9 +58,6 @@ impl LedgerReader {
     }
 
     /// Returns a proof of a key's value, or of its absence, at the last final block. Commits wait until it returns.
-    ///
-    /// # Errors
-    /// Returns a [`StateProofError`] if the proof cannot be built.
     pub fn state_receipt(&self, key: &[u8]) -> Result<StateReceipt, StateProofError> {
         let store = self.store();
         let _reading = store.reading();
@@ -75,9 +69,6 @@ impl LedgerReader {
     /// Returns a proof of the validator-set changes since `after`, limited to what fits in one response.
     ///
     /// Returns `None` if the last block's certificate is not stored or this node has not reached `after`.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub(crate) fn validator_set_proof(&self, after: (Epoch, Round)) -> Result<Option<ValidatorSetProof>, StateError> {
         let store = self.store();
         let _reading = store.reading();
@@ -95,9 +86,6 @@ impl LedgerReader {
     }
 
     /// Returns the validator set for an epoch and round. If the stored changes end earlier, returns the last known set.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub(crate) fn authority(&self, place: (Epoch, Round)) -> Result<Authority, StateError> {
         Ok(Authority::resume(self.genesis(), &self.store().last_set_changes(place).map_err(failed)?))
     }

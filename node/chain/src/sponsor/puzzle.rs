@@ -34,14 +34,12 @@ pub struct Solution {
 
 impl Puzzle {
     /// Creates the puzzle for the account's transaction with this nonce.
-    #[must_use]
     pub fn new(context: &ChainContext, account: &AccountId, nonce: u64, block: &Hash) -> Self {
         Self(Hash::derive("mesh30k registration puzzle v1", &[&encode(&(context, account, nonce, block))]))
     }
 
     /// Solves the puzzle in `tries` attempts on average, blocking the calling thread. A typical machine makes about 100
     /// attempts per second.
-    #[must_use]
     pub fn solve(&self, height: Height, tries: u64) -> Solution {
         let mut machine = PuzzleHasher::new();
         let mut hits = [0; HITS];
@@ -57,7 +55,6 @@ impl Puzzle {
     }
 
     /// Returns whether the solution meets its claimed difficulty. An invalid solution usually fails at its first hash.
-    #[must_use]
     pub fn is_solved_by(&self, solution: &Solution) -> bool {
         let mut machine = PuzzleHasher::new();
         solution.hits.is_sorted_by(|one, next| one < next)

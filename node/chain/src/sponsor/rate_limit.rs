@@ -32,7 +32,6 @@ pub(super) struct SponsorLimits {
 impl SponsorLimits {
     /// Divides the network-wide limit per IP address prefix among the validators, so that a client cannot exceed the
     /// limit by asking each validator in turn.
-    #[must_use]
     pub(super) fn new(tries: u64, registrations_per_prefix: u64, validators: usize) -> Self {
         let share = registrations_per_prefix.checked_div(validators.max(1) as u64).unwrap_or(0);
         Self { tries, per_prefix: share.max(registrations_per_prefix.min(1)) }

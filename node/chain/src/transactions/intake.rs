@@ -96,7 +96,6 @@ impl Transactions {
     }
 
     /// Returns the lowest nonce from `next_nonce` on that no transaction from `account` in this node's mempool uses.
-    #[must_use]
     pub fn pending_nonce(&self, account: &AccountId, next_nonce: u64) -> u64 {
         let pool = self.pool();
         (next_nonce..u64::MAX).find(|nonce| !pool.holds_nonce(account, *nonce)).unwrap_or(u64::MAX)

@@ -13,9 +13,6 @@ const PUBLISHED_MAX: Duration = Duration::from_secs(2);
 
 impl Transactions {
     /// Waits up to `timeout` for a transaction to become final, and returns its status.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub async fn wait_final(&self, id: &TxId, timeout: Duration) -> Result<TxStatus, StateError> {
         let status = self.wait_stored(id, timeout).await?;
         if let TxStatus::Final(height, _) = &status {

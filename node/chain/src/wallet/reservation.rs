@@ -17,13 +17,11 @@ impl NonceReservation {
         Self { wallet, nonce }
     }
 
-    #[must_use]
     pub const fn nonce(&self) -> u64 {
         self.nonce
     }
 
     /// Signs `op` with this nonce. If there is a `sponsor`, it pays the fee and must add its signature.
-    #[must_use]
     pub fn sign(&self, op: Operation, sponsor: Option<AccountId>) -> SignedTransaction {
         Transaction { sponsor, ..self.wallet.transaction(self.nonce, op) }.sign(&[&self.wallet.0.key])
     }

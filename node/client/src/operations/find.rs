@@ -44,7 +44,6 @@ pub fn find(client: &ApiClient, order: &FindRequest) -> Result<Vec<FoundRow>, Cl
 }
 
 /// Returns the path and query of a search by words.
-#[must_use]
 pub fn search_path(search: &AgentSearch) -> String {
     let fields = [
         search.words.as_deref().map(|words| format!("words={}", percent_encode(words))),
@@ -65,7 +64,6 @@ impl ApiClient {
 
 impl FindRequest {
     /// Returns the path and query of the request.
-    #[must_use]
     pub fn path(&self) -> String {
         let text = |name: &str, value: Option<String>| value.map(|value| format!("{name}={}", plain(&value)));
         let all = (!self.capabilities.is_empty()).then(|| self.capabilities.join(","));

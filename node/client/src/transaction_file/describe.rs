@@ -10,7 +10,6 @@ use super::TransactionFile;
 
 impl TransactionFile {
     /// Returns lines that describe the operation, with untrusted text escaped.
-    #[must_use]
     pub fn describe(&self) -> Vec<String> {
         lines(&self.transaction().op).iter().map(|line| visible(line).into_owned()).collect()
     }

@@ -43,7 +43,6 @@ pub enum Fate {
 
 impl Fate {
     /// Returns a stable name for programs.
-    #[must_use]
     pub const fn code(&self) -> &'static str {
         match self {
             Self::Open => "open",

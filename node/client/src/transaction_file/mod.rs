@@ -205,43 +205,36 @@ impl TransactionFile {
     }
 
     /// Returns the JSON text of the file.
-    #[must_use]
     pub fn text(&self) -> String {
         let hex = hex::encode(self.signed.to_bytes());
         let signers = self.signers.clone();
         format!("{:#}\n", json!(Stored { version: VERSION, hex, signers }))
     }
 
-    #[must_use]
     pub const fn transaction(&self) -> &Transaction {
         &self.signed.tx
     }
 
-    #[must_use]
     pub const fn signed(&self) -> &SignedTransaction {
         &self.signed
     }
 
     /// Returns whether a signature by `key` counts for the account or for the operators.
-    #[must_use]
     pub fn accepts(&self, key: &PublicKey) -> bool {
         self.signers.account.contains(key) || self.signers.operator_keys().contains(key)
     }
 
     /// Returns whether `key` has signed.
-    #[must_use]
     pub fn is_signed_by(&self, key: &PublicKey) -> bool {
         self.signed.signatures.iter().any(|keyed| keyed.key == *key)
     }
 
     /// Returns the minimum number of signatures that are still needed.
-    #[must_use]
     pub fn missing(&self) -> usize {
         self.missing_with(None)
     }
 
     /// Like [`Self::missing`], but counts `next` as if it had signed.
-    #[must_use]
     pub fn missing_with(&self, next: Option<PublicKey>) -> usize {
         let missing = |threshold: u8, keys: &[PublicKey]| {
             let signed = keys.iter().filter(|key| self.is_signed_by(key) || Some(**key) == next);
@@ -253,7 +246,6 @@ impl TransactionFile {
     }
 
     /// Says how many signatures are still needed, and by when.
-    #[must_use]
     pub fn progress(&self) -> String {
         let until = self.signed.tx.valid_until;
         match self.missing() {
@@ -313,9 +305,6 @@ impl TransactionFile {
     }
 
     /// Replaces the list of signers with the ledger's, and drops the signatures of keys that no longer count.
-    ///
-    /// # Errors
-    /// Fails if a request fails.
     pub fn refresh_signers(&mut self, client: &ApiClient) -> Result<(), ClientError> {
         self.signers = Signers::fetch(client, &self.signed.tx, &self.signers.account)?;
         self.signed.signatures = self.signed.signatures.iter().copied().filter(|one| self.accepts(&one.key)).collect();

@@ -39,19 +39,16 @@ pub struct OpenFiles {
 
 impl OpenFiles {
     /// Returns the record inside the key directory `keys`. Its directory is created with the first entry.
-    #[must_use]
     pub fn beside(keys: &Path) -> Self {
         Self { dir: keys.join("open-files") }
     }
 
     /// Returns whether this transaction is recorded.
-    #[must_use]
     pub fn contains(&self, tx: &Transaction) -> bool {
         self.path(&tx.id()).exists()
     }
 
     /// Records that the file `name` holds `tx`. Returns [`Self::conflicts`], and a warning if recording fails.
-    #[must_use]
     pub fn remember(&self, tx: &Transaction, name: &str) -> Vec<String> {
         let mut warnings = self.conflicts(tx);
         if let Err(error) = self.write(tx, name) {
@@ -63,7 +60,6 @@ impl OpenFiles {
     }
 
     /// Returns a warning for each other unexpired file that has the nonce of `tx`.
-    #[must_use]
     pub fn conflicts(&self, tx: &Transaction) -> Vec<String> {
         let id = tx.id();
         let nonce = tx.nonce;
@@ -83,7 +79,6 @@ impl OpenFiles {
 
     /// Returns a warning for each file that the account's next transaction would supersede. Queries the node only if
     /// the account has an unexpired file.
-    #[must_use]
     pub fn superseded_by_next(&self, client: &ApiClient, account: AccountId) -> Vec<String> {
         let entries = self.unexpired(account);
         let next = || Some((client.status().ok()?.genesis, client.account(&account).ok()?.pending_nonce));

@@ -61,7 +61,6 @@ pub struct BootstrapNode {
 
 impl NetworkDescription {
     /// Creates the first edition of a network that starts at its genesis time and has no end date.
-    #[must_use]
     pub fn of(genesis: Genesis, bootstrap: Vec<BootstrapNode>) -> Self {
         Self {
             edition: 1,
@@ -81,7 +80,6 @@ impl NetworkDescription {
 
     /// Returns the time at which this edition expires at the latest: 90 days after the block that proves its signers, or
     /// after the genesis. `None` for a private mesh, whose file has no signers.
-    #[must_use]
     pub fn latest_expiry(&self) -> Option<TimeMs> {
         if self.genesis.kind().is_membership_closed() {
             return None;
@@ -91,7 +89,6 @@ impl NetworkDescription {
     }
 
     /// Returns the time from which nodes cannot join with this edition.
-    #[must_use]
     pub fn expiry(&self) -> Option<TimeMs> {
         self.expires.into_iter().chain(self.latest_expiry()).min()
     }

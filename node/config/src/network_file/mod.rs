@@ -121,7 +121,6 @@ impl NetworkFile {
     }
 
     /// Serialises the file, preserving unknown keys.
-    #[must_use]
     pub fn to_json(&self) -> String {
         let mut json = serde_json::json!(self.envelope);
         // This key is for people. Programs derive the label from the operators, so deleting it hides nothing.
@@ -132,29 +131,24 @@ impl NetworkFile {
     }
 
     /// Returns whether this is a public network on which one of the proven operators can act alone.
-    #[must_use]
     pub fn is_run_by_one_party(&self) -> bool {
         self.operators.threshold <= 1 && !self.genesis().kind().is_membership_closed()
     }
 
-    #[must_use]
     pub const fn description(&self) -> &NetworkDescription {
         &self.description
     }
 
-    #[must_use]
     pub const fn genesis(&self) -> &Genesis {
         &self.description.genesis
     }
 
     /// Returns the operators who may sign this edition.
-    #[must_use]
     pub const fn operators(&self) -> &Operators {
         &self.operators
     }
 
     /// Returns the multiaddresses of the bootstrap nodes, and then those of the other contacts.
-    #[must_use]
     pub fn bootstrap(&self) -> Vec<String> {
         let mut addresses: Vec<String> = self.description.addresses().cloned().collect();
         for contact in &self.envelope.contacts {
@@ -174,7 +168,6 @@ impl NetworkFile {
 
     /// Returns the node settings taken from this file: end time, bootstrap addresses and trusted checkpoint. Later
     /// editions may change them.
-    #[must_use]
     pub fn settings(&self) -> Vec<(&'static str, Value)> {
         let checkpoint = self.description.checkpoint.map(|checkpoint| checkpoint.to_string()).unwrap_or_default();
         let ends_ms = self.description().ends.and_then(|ends| i64::try_from(ends.0).ok()).unwrap_or(0);
@@ -188,19 +181,16 @@ impl NetworkFile {
     /// Returns a fingerprint for people to compare: the first 160 bits of the genesis hash, in groups of hex digits.
     ///
     /// All editions have the same fingerprint. It also pins the signers, because they are proven from the genesis.
-    #[must_use]
     pub fn fingerprint(&self) -> String {
         self.envelope.genesis_hash.0.chunks(2).take(10).map(hex::encode).collect::<Vec<_>>().join(" ")
     }
 
     /// Returns the fingerprint as it appears in the fragment of a URL.
-    #[must_use]
     pub fn fingerprint_fragment(&self) -> String {
         self.fingerprint().replace(' ', "")
     }
 
     /// Returns the URL at which this file is published, with its fingerprint, if the file names one.
-    #[must_use]
     pub fn join_url(&self) -> Option<String> {
         Some(format!("{}#{}", self.description.pages.get(Self::JOIN_PAGE)?, self.fingerprint_fragment()))
     }
@@ -228,7 +218,6 @@ impl NetworkFile {
     }
 
     /// Returns the operators with valid signatures.
-    #[must_use]
     pub fn signers(&self) -> Vec<PublicKey> {
         self.valid_signatures().iter().map(|signed| signed.key).collect()
     }
@@ -286,7 +275,6 @@ impl NetworkFile {
     }
 
     /// Returns the hash that operators sign.
-    #[must_use]
     pub fn signing_hash(&self) -> Hash {
         signing_hash(Domain::NetworkFile, &self.genesis().context(), self.envelope.network.to_string().as_bytes())
     }

@@ -14,7 +14,6 @@ use super::{NetworkDescription, NetworkFile, NetworkFileError};
 const RENEWAL_MS: u64 = PERIOD_MS;
 
 /// Returns a trusted checkpoint for the block that a verified proof certifies.
-#[must_use]
 pub fn checkpoint_of(proof: &FinalityProof, genesis: &Genesis) -> Checkpoint {
     let FinalityProof { header, validator_set_changes, .. } = proof;
     let changes = up_to(validator_set_changes, header.epoch, header.round);
@@ -25,7 +24,6 @@ pub fn checkpoint_of(proof: &FinalityProof, genesis: &Genesis) -> Checkpoint {
 impl NetworkDescription {
     /// Returns whether this edition should be replaced, given the time of the latest block. An edition from the future
     /// was signed under a wrong clock.
-    #[must_use]
     pub fn is_due_for_renewal(&self, block_time: TimeMs) -> bool {
         let Some(proof) = &self.operators_proof else { return true };
         let proven_at = proof.finality.header.time;

@@ -33,7 +33,6 @@ pub enum ConfinedError {
 
 impl ConfinedError {
     /// Returns whether the file or one of its directories does not exist.
-    #[must_use]
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Io(error) if error.kind() == io::ErrorKind::NotFound)
     }

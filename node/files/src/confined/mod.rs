@@ -79,9 +79,6 @@ impl FileId {
 
 impl ConfinedDir {
     /// Opens the directory at a trusted path, which may contain symbolic links.
-    ///
-    /// # Errors
-    /// The path is not a readable directory.
     pub fn open(path: &Path, rules: Rules) -> Result<Self> {
         Self::of_root(&Dir::open_ambient_dir(path, ambient_authority())?, rules)
     }
@@ -160,17 +157,11 @@ impl ConfinedDir {
     }
 
     /// Returns the metadata of this directory.
-    ///
-    /// # Errors
-    /// The file system fails.
     pub fn metadata(&self) -> Result<std::fs::Metadata> {
         Ok(self.dir.try_clone()?.into_std_file().metadata()?)
     }
 
     /// Iterates over the names in this directory, in no particular order.
-    ///
-    /// # Errors
-    /// The directory cannot be listed.
     pub fn names(&self) -> Result<impl Iterator<Item = Result<OsString>>> {
         let names = self.dir.entries()?.map(|entry| Ok(entry?.file_name()));
         Ok(names.filter(|name: &Result<OsString>| !name.as_ref().is_ok_and(|name| self.hides(name))))
@@ -409,7 +400,6 @@ impl ConfinedDir {
 }
 
 /// Returns whether a name starts with `.`, as `.ssh` and `..` do.
-#[must_use]
 pub fn is_hidden(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(b".")
 }

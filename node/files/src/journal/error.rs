@@ -49,7 +49,6 @@ pub enum Damage {
 
 impl JournalError {
     /// Returns whether the file does not exist.
-    #[must_use]
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Io { error, .. } if error.kind() == io::ErrorKind::NotFound)
     }

@@ -128,15 +128,11 @@ impl<T: Serialize + DeserializeOwned> Journal<T> {
     }
 
     /// Returns the size of the header and all complete records, in bytes.
-    #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.end.offset
     }
 
     /// Deletes the file durably. Later appends fail.
-    ///
-    /// # Errors
-    /// The file cannot be deleted, or its directory cannot be synced.
     pub fn delete(&self) -> Result<(), JournalError> {
         fs::remove_file(&self.path)
             .and_then(|()| File::open(directory_of(&self.path))?.sync_all())

@@ -114,9 +114,6 @@ pub(crate) fn discard(path: &Path) -> io::Result<()> {
 }
 
 /// Updates the copy of a file that was written through an [`AtomicFile`].
-///
-/// # Errors
-/// The file cannot be read, or the copy cannot be written.
 pub fn refresh(path: &Path) -> io::Result<()> {
     store(path, &fs::read(path)?)
 }

@@ -59,9 +59,6 @@ pub struct RepairError {
 
 /// Repairs the protected files of the data directory `dir`, which the caller has locked, and starts keeping copies.
 /// A damaged file is kept with the suffix `.damaged`.
-///
-/// # Errors
-/// A file is unreadable, or cannot be restored.
 pub fn repair(dir: &Path) -> Result<Vec<Repair>, RepairError> {
     let names = protected_names(dir).map_err(|source| RepairError { path: dir.to_owned(), source })?;
     let mut repairs = Vec::new();
@@ -81,9 +78,6 @@ pub fn repair(dir: &Path) -> Result<Vec<Repair>, RepairError> {
 }
 
 /// Returns the content that [`repair`] would restore, by relative path. Changes nothing, so the node may be running.
-///
-/// # Errors
-/// A file is unreadable.
 pub fn replacements(dir: &Path) -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut contents = BTreeMap::new();
     for entry in if_present(fs::read_dir(dir.join(DIR)))?.into_iter().flatten() {

@@ -19,7 +19,6 @@ impl From<SecretKey> for ActiveHostKey {
 
 impl ActiveHostKey {
     /// Returns the active key. Do not cache it, because the key can be rotated.
-    #[must_use]
     pub fn get(&self) -> Arc<SecretKey> {
         self.0.load_full()
     }

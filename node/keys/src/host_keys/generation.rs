@@ -21,26 +21,22 @@ impl Generation {
 
     /// Returns the generation number, which increases with each key rotation. Generation 1 is derived from the node's
     /// account key.
-    #[must_use]
     pub const fn number(&self) -> u32 {
         self.number
     }
 
     /// Returns the modification time of the key file.
-    #[must_use]
     pub const fn made_at(&self) -> TimeMs {
         self.made_at
     }
 
     /// Returns the host key, which signs heartbeat batches and receipts.
-    #[must_use]
     pub fn host(&self) -> SecretKey {
         SecretKey::from_seed(*self.seed)
     }
 
     /// Returns the signing key of agent `index`, used for receipts. A host's agents are numbered in order of
     /// registration.
-    #[must_use]
     pub fn agent(&self, index: u32) -> SecretKey {
         let mut material = Zeroizing::new([0_u8; 36]);
         material[..32].copy_from_slice(&self.seed[..]);

@@ -55,21 +55,18 @@ impl HostKeys {
     }
 
     /// Returns all generations, newest first.
-    #[must_use]
     pub fn all(&self) -> Vec<Arc<Generation>> {
         let later = self.later.read();
         later.iter().rev().chain([&self.first]).map(Arc::clone).collect()
     }
 
     /// Returns the newest generation. It may not be registered on the ledger yet.
-    #[must_use]
     pub fn newest(&self) -> Arc<Generation> {
         let later = self.later.read();
         Arc::clone(later.last().unwrap_or(&self.first))
     }
 
     /// Returns the host key that matches `public`, from any generation.
-    #[must_use]
     pub fn host(&self, public: &PublicKey) -> Option<SecretKey> {
         self.all().iter().map(|generation| generation.host()).find(|key| key.public() == *public)
     }

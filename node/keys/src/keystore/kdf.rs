@@ -26,14 +26,12 @@ pub struct Kdf {
 
 impl Kdf {
     /// Returns the parameters for user keys: OWASP's first recommendation for Argon2id (19 MiB, two passes, one lane).
-    #[must_use]
     pub fn standard() -> Self {
         Self { memory_kib: 19_456, passes: 2, lanes: 1 }
     }
 
     /// Returns weak, fast parameters for local testnet keys. Strong parameters would slow testnet startup and add no
     /// security, because the passphrase is stored next to the keys.
-    #[must_use]
     pub fn local_testnet() -> Self {
         Self { memory_kib: 64, passes: 1, lanes: 1 }
     }

@@ -13,7 +13,6 @@ const MAX_NAME_BYTES: usize = 64;
 pub struct KeyName(String);
 
 impl KeyName {
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -45,9 +45,6 @@ pub struct SealedWriter<W> {
 
 impl<W: Write> SealedWriter<W> {
     /// Writes the header.
-    ///
-    /// # Errors
-    /// `out` or the random number generator fails.
     pub fn new(mut out: W, passphrase: Option<&Passphrase>) -> io::Result<Self> {
         let mut salt = [0_u8; 32];
         getrandom::fill(&mut salt).map_err(|error| io::Error::other(error.to_string()))?;
@@ -66,9 +63,6 @@ impl<W: Write> SealedWriter<W> {
     }
 
     /// Ends the stream.
-    ///
-    /// # Errors
-    /// The write fails.
     pub fn finish(mut self) -> io::Result<()> {
         self.seal(&[])?;
         self.out.flush()
@@ -96,9 +90,6 @@ pub struct SealedReader<R> {
 
 impl<R: Read> SealedReader<R> {
     /// Reads the header, and calls `ask` if the stream needs a passphrase.
-    ///
-    /// # Errors
-    /// A [`SealedError`], or the error of `ask`.
     pub fn open<E: From<SealedError>>(mut input: R, ask: impl FnOnce() -> Result<Passphrase, E>) -> Result<Self, E> {
         let mut magic = [0_u8; MAGIC.len()];
         let mut flag = [0_u8];
@@ -124,9 +115,6 @@ impl<R: Read> SealedReader<R> {
     }
 
     /// Returns the next record, or `None` at the verified end of the stream.
-    ///
-    /// # Errors
-    /// A [`SealedError`].
     pub fn next_record(&mut self) -> Result<Option<Vec<u8>>, SealedError> {
         let mut length = [0_u8; 4];
         fill(&mut self.input, &mut length)?;

@@ -58,7 +58,6 @@ impl KeyEntry {
     }
 
     /// Returns the error for an attempt to read the secret of an entry that is not [`KeyKind::Encrypted`].
-    #[must_use]
     pub fn no_secret(&self) -> KeystoreError {
         KeystoreError::NoSecret { name: self.name.to_string(), kind: self.kind }
     }
@@ -83,25 +82,21 @@ impl Unlocked {
         Self { name: name.clone(), public: file.public(), account: file.account(), seed }
     }
 
-    #[must_use]
     pub fn name(&self) -> &KeyName {
         &self.name
     }
 
     /// Returns the Ed25519 public key.
-    #[must_use]
     pub fn public(&self) -> [u8; 32] {
         self.public
     }
 
     /// Returns the account controlled by the key.
-    #[must_use]
     pub fn account(&self) -> AccountId {
         self.account
     }
 
     /// Returns the secret seed, for use with the ledger's `SecretKey::from_seed`.
-    #[must_use]
     pub fn seed(&self) -> &[u8; 32] {
         &self.seed
     }
@@ -121,13 +116,11 @@ pub struct Keystore {
 
 impl Keystore {
     /// Opens the keystore in `dir`. The directory is created when the first key is stored.
-    #[must_use]
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self { dir: dir.into() }
     }
 
     /// Returns the keystore's directory.
-    #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
     }

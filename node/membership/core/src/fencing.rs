@@ -37,33 +37,28 @@ impl FencingToken {
     pub const NONE: Self = Self { term: 0, index: 0 };
 
     /// Creates the token for the entry at `term` and `index`.
-    #[must_use]
     pub const fn new(term: u64, index: u64) -> Self {
         Self { term, index }
     }
 
     /// Returns the generation of the Raft group that holds the entry.
-    #[must_use]
     pub const fn generation(self) -> u32 {
         generation_of(self.term)
     }
 }
 
 /// Combines a group's generation and a Raft term into a term that increases across generations.
-#[must_use]
 pub fn sector_term(generation: u32, raft_term: u64) -> u64 {
     (u64::from(generation) << 32) | raft_term.min(u32::MAX.into())
 }
 
 /// Returns the generation in a [`sector_term`].
-#[must_use]
 pub const fn generation_of(sector_term: u64) -> u32 {
     let [a, b, c, d, ..] = sector_term.to_be_bytes();
     u32::from_be_bytes([a, b, c, d])
 }
 
 /// Returns the Raft term in a [`sector_term`].
-#[must_use]
 pub fn raft_term_of(sector_term: u64) -> u64 {
     sector_term & u64::from(u32::MAX)
 }

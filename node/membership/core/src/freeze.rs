@@ -75,7 +75,6 @@ impl Pending {
 
 impl ActiveFreezes {
     /// Creates a state with no freezes.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -133,7 +132,6 @@ impl ActiveFreezes {
     /// with this `height` and `block_time`. The next block ends a provisional thaw.
     ///
     /// Local and free tasks run without the ledger, so the node withholds such a freeze from [`Self::on_ledger`].
-    #[must_use]
     pub fn is_provisionally_thawed(
         &self,
         freeze: &FreezeRecord,
@@ -155,13 +153,11 @@ impl ActiveFreezes {
     }
 
     /// Returns `true` if the agent is frozen at `now`, directly or through its cluster, its sector or the whole mesh.
-    #[must_use]
     pub fn is_frozen(&self, agent: AgentId, cluster: ClusterId, now: MeshTimeUs) -> bool {
         self.why(agent, cluster, now).is_some()
     }
 
     /// Returns the freeze with the widest scope that covers the agent at `now`.
-    #[must_use]
     pub fn why(&self, agent: AgentId, cluster: ClusterId, now: MeshTimeUs) -> Option<FreezeRecord> {
         [Scope::Global, Scope::Sector(cluster.sector), Scope::Cluster(cluster), Scope::Agent(agent)]
             .into_iter()
@@ -169,7 +165,6 @@ impl ActiveFreezes {
     }
 
     /// Returns the freeze for exactly this scope at `now`. If there are several, returns the one that ends last.
-    #[must_use]
     pub fn scope(&self, scope: Scope, now: MeshTimeUs) -> Option<FreezeRecord> {
         let pending = self.pending.iter().find(|pending| pending.order.scope == scope).map(Pending::freeze);
         let recorded = self.recorded.get(&scope);
@@ -179,7 +174,6 @@ impl ActiveFreezes {
     }
 
     /// Returns one freeze for each scope that is frozen at `now`, sorted by scope.
-    #[must_use]
     pub fn list(&self, now: MeshTimeUs) -> Vec<FreezeRecord> {
         let scopes: BTreeSet<Scope> =
             self.recorded.keys().copied().chain(self.pending.iter().map(|pending| pending.order.scope)).collect();
@@ -197,14 +191,12 @@ impl ActiveFreezes {
     }
 
     /// Returns the next time at which a freeze expires.
-    #[must_use]
     pub fn next_change(&self, now: MeshTimeUs) -> Option<MeshTimeUs> {
         let recorded = self.recorded.values().map(|freeze| freeze.until);
         recorded.chain(self.pending.iter().map(|pending| pending.until)).map(end_us).filter(|end| *end > now).min()
     }
 
     /// Returns the number of pending commands dropped because the queue was full.
-    #[must_use]
     pub const fn dropped(&self) -> u64 {
         self.dropped
     }

@@ -44,7 +44,6 @@ pub enum Bottleneck {
 
 impl Impedance {
     /// Returns the largest term of [`Self::z_us`] and its value in microseconds.
-    #[must_use]
     pub fn bottleneck(&self) -> (Bottleneck, u64) {
         let others = [
             (Bottleneck::Processing, self.processing_p50_us),
@@ -63,7 +62,6 @@ impl Impedance {
     /// The spread is the total delay's p95 minus its p50. It is approximated by adding the network spread and the
     /// processing spread. This is exact if the two delays are perfectly correlated, and an upper bound otherwise. Only
     /// separate quantiles of the two delays are known, so no better estimate is possible.
-    #[must_use]
     pub const fn z_us(&self) -> u64 {
         let queued_us = self.processing_p50_us.saturating_mul(self.queue_depth as u64) / 10;
         let spread_us = self
@@ -76,7 +74,6 @@ impl Impedance {
 
 /// Returns the score `round(1000 x Z / (Z + half))`, where `Z` is the impedance. `half` is the impedance that scores
 /// 500: [`MACHINE_HALF_US`] for machines and [`HUMAN_HALF_US`] for people. A score of 0 means instant.
-#[must_use]
 pub fn score(z_us: u64, class: AgentClass) -> u16 {
     let half_us = if class == AgentClass::F { HUMAN_HALF_US } else { MACHINE_HALF_US };
     let z = u128::from(z_us);

@@ -21,7 +21,6 @@ const PPM: u64 = 1_000_000;
 
 /// Returns the reliability in ppm, from the successes and failures of the last hour and a Beta(9, 1) prior. Without
 /// data, it is 900,000.
-#[must_use]
 pub fn reliability_ppm(successes: u64, failures: u64) -> u32 {
     let good = u128::from(successes).saturating_add(u128::from(RELIABILITY_PRIOR_SUCCESSES));
     let all = good.saturating_add(u128::from(failures)).saturating_add(u128::from(RELIABILITY_PRIOR_FAILURES));
@@ -45,7 +44,6 @@ impl Outcomes {
     }
 
     /// Returns the success rate in the hour before `now_us`, smoothed with the Beta prior, or `None` without data.
-    #[must_use]
     pub fn reliability_ppm(&self, now_us: u64) -> Option<u32> {
         let recent = self.outcomes.iter().filter(|(at_us, _)| now_us.saturating_sub(*at_us) < WINDOW_US);
         let count = |wanted: bool| recent.clone().filter(|(_, is_success)| *is_success == wanted).count() as u64;
@@ -64,7 +62,6 @@ pub struct DriftWindow {
 
 impl DriftWindow {
     /// Creates an empty window.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -81,7 +78,6 @@ impl DriftWindow {
 
     /// Returns the 95th percentile (nearest rank) of the relative change in impedance between consecutive reports, in
     /// ppm. Returns 0 before the second report.
-    #[must_use]
     pub fn drift_ppm(&self) -> u32 {
         let mut sorted: Vec<u32> = self.changes_ppm.iter().copied().collect();
         sorted.sort_unstable();

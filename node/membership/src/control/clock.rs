@@ -85,7 +85,6 @@ impl ClockReading {
     }
 
     /// Converts the local time `wall_us` to mesh time.
-    #[must_use]
     pub fn mesh_time(&self, wall_us: i64) -> TimeUs {
         let elapsed_us = wall_us.saturating_sub(self.at.0) as f64;
         TimeUs(wall_us.saturating_add(round_us(self.offset_us + self.skew_ppm * elapsed_us / 1e6)))
@@ -107,7 +106,6 @@ impl Default for MeshClock {
 
 impl MeshClock {
     /// Returns the current mesh time, or the local time before the first exchange.
-    #[must_use]
     pub fn now(&self) -> TimeUs {
         // In this order, a concurrent jump of the local clock cannot yield a time in the future.
         let local_us = wall_us();
@@ -115,13 +113,11 @@ impl MeshClock {
     }
 
     /// Returns the current offset estimate.
-    #[must_use]
     pub fn reading(&self) -> ClockReading {
         self.reading.load().rebased(wall_offset_us())
     }
 
     /// Returns whether this clock has an estimate of mesh time.
-    #[must_use]
     pub fn is_synced(&self) -> bool {
         self.reading.load().bound_us.is_finite()
     }
@@ -141,7 +137,6 @@ impl MeshClock {
 
     /// Returns the time sources whose clocks the median has outvoted, each with its clock minus mesh time in
     /// microseconds.
-    #[must_use]
     pub fn outliers(&self) -> Vec<(NodeId, f64)> {
         self.outliers.load().to_vec()
     }

@@ -126,28 +126,23 @@ impl MeshTransport {
         (Self(Arc::new(inner)), inbox)
     }
 
-    #[must_use]
     pub fn me(&self) -> NodeId {
         self.0.me
     }
 
-    #[must_use]
     pub fn context(&self) -> &ChainContext {
         &self.0.context
     }
 
-    #[must_use]
     pub fn clock(&self) -> &MeshClock {
         &self.0.clock
     }
 
     /// Returns the current mesh time.
-    #[must_use]
     pub fn now(&self) -> TimeUs {
         self.0.clock.now()
     }
 
-    #[must_use]
     pub fn roster(&self) -> &SharedRoster {
         &self.0.roster
     }
@@ -158,18 +153,15 @@ impl MeshTransport {
     }
 
     /// Returns the network handle.
-    #[must_use]
     pub fn control(&self) -> &Control {
         &self.0.control
     }
 
     /// Returns the node's metrics.
-    #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
     }
 
-    #[must_use]
     pub fn journal(&self) -> &EventLog {
         &self.0.journal
     }
@@ -180,19 +172,16 @@ impl MeshTransport {
     }
 
     /// Returns a host's public key from the ledger.
-    #[must_use]
     pub fn host_key(&self, node: NodeId) -> Option<PublicKey> {
         self.0.roster.load().nodes.get(&node).map(|known| known.record.host_key)
     }
 
     /// Returns whether `node` is this node or is currently connected.
-    #[must_use]
     pub fn reaches(&self, node: NodeId) -> bool {
         node == self.0.me || self.0.roster.load().peer_of(node).is_some_and(|peer| self.0.control.is_connected(&peer))
     }
 
     /// Returns a hybrid logical clock timestamp for a local event.
-    #[must_use]
     pub fn stamp(&self) -> Hlc {
         self.0.sealer.lock().stamp(self.now())
     }
@@ -259,9 +248,6 @@ impl MeshTransport {
     }
 
     /// Decodes a message received on the "control" lane.
-    ///
-    /// # Errors
-    /// Returns [`DecodeError`] if the envelope or body is invalid.
     pub(crate) fn open(&self, bytes: &[u8]) -> Result<ControlMessage, DecodeError> {
         self.decode_as(bytes)
     }
@@ -306,9 +292,6 @@ impl MeshTransport {
 
     /// Decodes a gossip message and returns it with the signer's key. The message names a coordinator. The caller must
     /// check that the returned key is that coordinator's host key.
-    ///
-    /// # Errors
-    /// Returns [`DecodeError`] if the envelope, signature or body is invalid.
     pub(crate) fn decode_gossip(&self, bytes: &[u8]) -> Result<(SectorGossip, PublicKey), DecodeError> {
         let envelope = self.checked(bytes)?;
         let signer = envelope.signer(Domain::Summary, &self.0.context)?;

@@ -211,7 +211,6 @@ pub enum SectorGossip {
 }
 
 impl SectorGossip {
-    #[must_use]
     pub const fn sector(&self) -> SectorId {
         match self {
             Self::Leads { sector, .. } => *sector,
@@ -221,7 +220,6 @@ impl SectorGossip {
     }
 
     /// Returns the coordinator that sent the message.
-    #[must_use]
     pub const fn claim(&self) -> &CoordinatorClaim {
         match self {
             Self::Leads { claim, .. } | Self::Summary { claim, .. } | Self::Delta { claim, .. } => claim,

@@ -72,7 +72,6 @@ pub struct DutyHandle(Arc<Mutex<Schedulers>>);
 
 impl DutyHandle {
     /// Returns the status of every duty.
-    #[must_use]
     pub fn rows(&self) -> Vec<DutyRow> {
         let schedulers = self.schedulers();
         let rows = schedulers.anchors.rows().into_iter().chain(schedulers.oracle.rows()).chain(schedulers.keys.row());
@@ -85,7 +84,6 @@ impl DutyHandle {
 }
 
 /// Starts the duties.
-#[must_use]
 pub fn start(parts: DutyParts) -> DutyHandle {
     let account = parts.ledger.wallet().account();
     let handle = DutyHandle(Arc::new(Mutex::new(Schedulers::new(&parts))));

@@ -46,24 +46,20 @@ pub(crate) struct Inner {
 pub struct HealthHandle(pub(crate) Arc<Inner>);
 
 impl HealthHandle {
-    #[must_use]
     pub fn view(&self) -> Arc<HealthView> {
         Arc::clone(&self.0.views.borrow())
     }
 
     /// Subscribes to changes of the health view.
-    #[must_use]
     pub fn watch(&self) -> watch::Receiver<Arc<HealthView>> {
         self.0.views.subscribe()
     }
 
     /// Returns the operating mode, or `None` while the mesh is forming.
-    #[must_use]
     pub fn mode(&self) -> Option<Mode> {
         self.view().mode
     }
 
-    #[must_use]
     pub fn report(&self) -> HealthReport {
         super::report::of(&self.view())
     }

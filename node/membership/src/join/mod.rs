@@ -64,7 +64,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const ADDRESS_WAIT: Duration = Duration::from_millis(500);
 
 /// Returns the pauses between a node's attempts to register. `seed` must differ between nodes.
-#[must_use]
 pub fn retry_backoff(seed: u64) -> JitteredBackoff {
     Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX).with_jitter(seed)
 }
@@ -127,7 +126,6 @@ pub struct Registrar {
 
 impl Registrar {
     /// Creates a registrar for the node with this identity. Nothing is sent yet.
-    #[must_use]
     pub fn new(ledger: LedgerHandle, control: Control, identity: Arc<NodeIdentity>, profile: HostProfile) -> Self {
         let batch = AgentBatch::default();
         let work = ProofOfWork::default();

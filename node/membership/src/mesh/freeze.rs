@@ -93,7 +93,6 @@ impl FreezeHandle {
     }
 
     /// Returns whether a transaction is a freeze or thaw, which must go through [`Self::submit`].
-    #[must_use]
     pub const fn is_order(signed: &SignedTransaction) -> bool {
         matches!(signed.tx.op, Operation::Freeze(_) | Operation::Thaw(_))
     }
@@ -111,7 +110,6 @@ impl FreezeHandle {
     }
 
     /// Applies a gossiped command. The validation result determines whether it is relayed.
-    #[must_use]
     pub fn on_gossip(&self, data: &[u8]) -> ValidationResult {
         let signed = match SignedTransaction::from_bytes(data) {
             Ok(signed) => signed,
@@ -138,13 +136,11 @@ impl FreezeHandle {
     }
 
     /// Returns the current freezes.
-    #[must_use]
     pub fn view(&self) -> FreezeView {
         self.0.views.borrow().clone()
     }
 
     /// Subscribes to freeze changes.
-    #[must_use]
     pub fn watch(&self) -> watch::Receiver<FreezeView> {
         self.0.views.subscribe()
     }

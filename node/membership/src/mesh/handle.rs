@@ -38,72 +38,60 @@ impl MeshHandle {
 
     /// Returns an agent's impedance history. Only the voters of the agent's sector record it, so other nodes return
     /// `None`.
-    #[must_use]
     pub fn agent_history(&self, agent: AgentId, resolution: Resolution) -> Option<HistoryAnswer> {
         self.trends.agent(agent, resolution, self.now())
     }
 
     /// Returns a sector's impedance history: the median and 95th percentile over its agents. Only the sector's voters
     /// record it, so other nodes return `None`.
-    #[must_use]
     pub fn sector_history(&self, sector: SectorId, resolution: Resolution) -> Option<HistoryAnswer> {
         self.trends.sector(sector, resolution, self.now())
     }
 
-    #[must_use]
     pub fn me(&self) -> NodeId {
         self.post.me()
     }
 
     /// Returns the current mesh time without blocking.
-    #[must_use]
     pub fn now(&self) -> TimeUs {
         self.post.now()
     }
 
-    #[must_use]
     pub fn clock(&self) -> &MeshClock {
         self.post.clock()
     }
 
     /// Returns the nodes, agents and sectors recorded on the ledger.
-    #[must_use]
     pub fn roster(&self) -> Arc<Roster> {
         self.post.roster().load()
     }
 
     /// Returns the client that encodes envelopes and sends messages on the "control" lane.
-    #[must_use]
     pub const fn post(&self) -> &MeshTransport {
         &self.post
     }
 
     /// Returns the handle for the operating mode and circuit breakers.
-    #[must_use]
     pub fn health(&self) -> &HealthHandle {
         self.sectors.health()
     }
 
     /// Returns the node's event log.
-    #[must_use]
     pub fn journal(&self) -> &EventLog {
         self.post.journal()
     }
 
     /// Returns the handle for sector state.
-    #[must_use]
     pub const fn sectors(&self) -> &SectorHandle {
         &self.sectors
     }
 
     /// Returns the handle for freezes.
-    #[must_use]
     pub const fn freezes(&self) -> &FreezeHandle {
         &self.freezes
     }
 
     /// Returns a sector's last known coordinator and its term.
-    #[must_use]
     pub fn coordinator_of(&self, sector: SectorId) -> Option<Coordinator> {
         self.sectors.coordinators().get(sector)
     }
@@ -111,7 +99,6 @@ impl MeshHandle {
     /// Returns the current lead of a cluster.
     ///
     /// It is known only for this node's own sectors, including those in which it votes.
-    #[must_use]
     pub fn lead_of(&self, cluster: ClusterId) -> Option<(NodeId, Tenure)> {
         self.sectors.leases().lead_of(cluster, self.now())
     }
@@ -125,13 +112,11 @@ impl MeshHandle {
     }
 
     /// Subscribes to changes of topology, leases and leadership.
-    #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.sectors.changes().subscribe()
     }
 
     /// Returns the cached registry of all known sectors. Call [`Self::refresh`] to update it first.
-    #[must_use]
     pub fn registry(&self) -> Arc<RegistryView> {
         self.sectors.registry().snapshot()
     }
@@ -145,7 +130,6 @@ impl MeshHandle {
     }
 
     /// Returns whether the mesh is private, or so small that every query can fetch all sectors.
-    #[must_use]
     pub fn is_small(&self) -> bool {
         let roster = self.roster();
         roster.sectors.len() <= FEW_SECTORS && roster.nodes.len() <= FEW_NODES
@@ -178,7 +162,6 @@ impl MeshHandle {
     }
 
     /// Returns the reasons why this node is not ready, one sentence each. The list is empty if the node is ready.
-    #[must_use]
     pub fn not_ready(&self) -> Vec<String> {
         let me = self.me();
         let roster = self.roster();
@@ -207,7 +190,6 @@ impl MeshHandle {
     /// Describes each of this node's own sectors that lacks a coordinator or a cluster lead.
     ///
     /// A joining node is not ready until this list is empty. A node that is already ready stays ready.
-    #[must_use]
     pub fn unformed(&self) -> Vec<String> {
         let now = self.now();
         let roster = self.roster();
@@ -224,7 +206,6 @@ impl MeshHandle {
     }
 
     /// Describes the offline hosts in this node's own sectors, one sentence per sector. It omits volunteers.
-    #[must_use]
     pub fn gone(&self) -> Vec<String> {
         let now = self.now();
         let of = |sector| {

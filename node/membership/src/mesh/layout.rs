@@ -8,7 +8,6 @@ use mesh30k_ledger::types::{AgentId, Hash};
 use mesh30k_runtime::roster::Roster;
 
 /// Builds the layout from a roster, without the `detached` ids.
-#[must_use]
 pub fn layout(roster: &Roster, detached: &BTreeSet<AgentId>) -> MeshLayout {
     let sector = |sector| {
         let clusters = roster.clusters_of(sector).map(|cluster| cluster_layout(roster, cluster, detached));

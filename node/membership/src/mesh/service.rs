@@ -124,7 +124,6 @@ impl MeshService {
     }
 
     /// Returns the handle that other services use.
-    #[must_use]
     pub const fn handle(&self) -> &MeshHandle {
         &self.handle
     }

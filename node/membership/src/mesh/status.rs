@@ -53,7 +53,6 @@ impl MeshHandle {
     }
 
     /// Returns the tree from local state, without contacting other nodes.
-    #[must_use]
     pub fn tree_now(&self) -> MeshTree {
         let roster = self.roster();
         let now = self.now();
@@ -92,7 +91,6 @@ impl MeshHandle {
     }
 
     /// Returns the ids that only await reuse, according to local state.
-    #[must_use]
     pub fn detached(&self, roster: &Roster) -> BTreeSet<AgentId> {
         roster.agents.values().filter(|agent| self.is_detached(agent)).map(|agent| agent.id).collect()
     }

@@ -27,7 +27,6 @@ enum Reach {
 }
 
 /// Returns the only online member that can be dialled from outside its LAN, if this node sees that the others need it.
-#[must_use]
 pub fn only_relay(members: &[Candidate], roster: &Roster, control: &Control) -> Option<NodeId> {
     let published = |member: &Candidate| match roster.nodes.get(&member.node) {
         Some(node) if member.is_reachable => node.record.addresses.clone(),

@@ -61,14 +61,12 @@ impl Standing {
 impl RemovalWatch {
     /// Returns whether the member `node` says that this node is not a member. The node keeps running in that case,
     /// because any member could say so.
-    #[must_use]
     pub fn has_forked(&self, node: NodeId) -> bool {
         self.standings.load().get(&node) == Some(&Standing::Disputes)
     }
 
     /// Returns the members that could not vote at the last check, for example because of a full disk. This node is
     /// included if it cannot vote now.
-    #[must_use]
     pub fn non_voting(&self, ledger: &LedgerHandle, control: &Control) -> BTreeSet<NodeId> {
         let standings = self.standings.load_full();
         let others = standings.iter().filter(|(_, standing)| **standing != Standing::CanVote).map(|(node, _)| *node);

@@ -40,9 +40,6 @@ impl SharedPlanner {
 }
 
 /// Returns all members. A member counts as online if it is this node or is connected to it.
-///
-/// # Errors
-/// Fails if the ledger state cannot be read.
 pub fn candidates(ledger: &LedgerHandle, control: &Control) -> Result<Vec<Candidate>, StateError> {
     let (members, validators) =
         ledger.reader().read(|state| Ok::<_, StateError>((query::members(state)?, query::validator_set(state)?)))?;

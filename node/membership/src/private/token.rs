@@ -71,19 +71,16 @@ impl InvitationToken {
     pub const ADDRESSES_MAX: usize = 4;
 
     /// Returns whether `text` is meant as a token, even if it is damaged.
-    #[must_use]
     pub fn is_meant(text: &str) -> bool {
         text.trim_start().starts_with(PREFIX)
     }
 
     /// Returns the invitation's key. The ledger holds its public half.
-    #[must_use]
     pub fn secret_key(&self) -> SecretKey {
         Self::key_of(&self.secret)
     }
 
     /// Returns the key of the invitation with this secret.
-    #[must_use]
     pub fn key_of(secret: &[u8; 16]) -> SecretKey {
         SecretKey::from_seed(Hash::derive("mesh30k invitation key v1", &[secret.as_slice()]).0)
     }

@@ -25,7 +25,6 @@ pub struct LocalAddress {
 ///
 /// Link-local addresses are left out. So are the bridges of containers, unless the machine has no other network. An
 /// interface often has many temporary IPv6 addresses, so only the lowest of each /64 is listed.
-#[must_use]
 pub fn local_addresses(listen: &[String]) -> Vec<LocalAddress> {
     let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
     let usable = interfaces.iter().filter(|one| one.is_oper_up() || one.is_loopback() || is_vpn(&one.name));
@@ -65,7 +64,6 @@ fn expand(listen: &[String], interfaces: &[(&str, IpAddr)]) -> Vec<LocalAddress>
 
 /// Lists `others` and the `local` addresses without duplicates, widest scope first. A DNS name counts as an internet
 /// address.
-#[must_use]
 pub fn address_rows(others: &[String], local: &[LocalAddress]) -> Vec<AddressRow> {
     let mut rows: Vec<AddressRow> = Vec::new();
     for address in others.iter().chain(local.iter().map(|one| &one.multiaddr)) {
@@ -80,7 +78,6 @@ pub fn address_rows(others: &[String], local: &[LocalAddress]) -> Vec<AddressRow
 
 /// Selects up to `max` of the `rows` from [`address_rows`]: the widest ones, but always one on the LAN. A loopback
 /// address is used only if there is no other. Routers often block IPv6, so all IPv6 addresses but the first come last.
-#[must_use]
 pub fn best_addresses(mut rows: Vec<AddressRow>, max: usize) -> Vec<String> {
     if rows.iter().any(|row| row.scope != AddressScope::Machine) {
         rows.retain(|row| row.scope != AddressScope::Machine);

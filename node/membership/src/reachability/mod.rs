@@ -66,7 +66,6 @@ pub type ReachabilityWatch = watch::Receiver<Option<Reachability>>;
 /// Returns the pauses after witnesses have refused a node's first check. `seed` must differ between nodes.
 ///
 /// Without backoff, a node that a busy witness refuses would use up its rate limit there within seconds.
-#[must_use]
 pub fn refusal_backoff(seed: u64) -> JitteredBackoff {
     Backoff::new(ASK_SOON, ASK_AGAIN.saturating_mul(2)).with_jitter(seed)
 }

@@ -57,7 +57,6 @@ impl Coordinators {
     }
 
     /// Returns the last known coordinator of a sector.
-    #[must_use]
     pub fn get(&self, sector: SectorId) -> Option<Coordinator> {
         self.leaders.lock().get(sector).map(|leading| leading.coordinator)
     }
@@ -81,7 +80,6 @@ impl Coordinators {
     }
 
     /// Returns a sector's summary if it is recent. An ordinary node does not follow summaries.
-    #[must_use]
     pub fn recent_summary(&self, sector: SectorId) -> Option<Arc<SectorSummary>> {
         if self.post.is_ordinary() {
             return None;

@@ -76,37 +76,31 @@ impl SectorHandle {
     }
 
     /// Returns this node's copy of the registry.
-    #[must_use]
     pub fn registry(&self) -> &LocalRegistry {
         &self.0.registry
     }
 
     /// Returns the known cluster leases.
-    #[must_use]
     pub fn leases(&self) -> &Leases {
         &self.0.leases
     }
 
     /// Returns the known coordinators.
-    #[must_use]
     pub fn coordinators(&self) -> &Arc<Coordinators> {
         &self.0.coordinators
     }
 
     /// Returns the Raft groups in which this node votes.
-    #[must_use]
     pub fn voter_groups(&self) -> &VoterGroups {
         &self.0.voter_groups
     }
 
     /// Returns the client that refreshes the registry from peers.
-    #[must_use]
     pub fn fetcher(&self) -> &Arc<Fetcher> {
         &self.0.fetcher
     }
 
     /// Returns the collector of SLIs.
-    #[must_use]
     pub fn slis(&self) -> &SliCollector {
         &self.0.slis
     }
@@ -144,7 +138,6 @@ impl SectorHandle {
     }
 
     /// Returns the total conflict counts from the latest summary of each sector.
-    #[must_use]
     pub fn conflict_counts(&self) -> ConflictCounts {
         if self.post().is_ordinary() {
             return self.health().state().followed.conflicts;

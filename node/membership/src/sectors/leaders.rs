@@ -95,7 +95,6 @@ impl Leaders {
         summaries.fold(ConflictCounts::default(), |sum, summary| sum.plus(summary.conflicts))
     }
 
-    #[must_use]
     pub(super) fn get(&self, sector: SectorId) -> Option<&SectorLeadership> {
         self.sectors.get(&sector)
     }

@@ -16,19 +16,16 @@ pub struct Leases {
 
 impl Leases {
     /// Returns the lead of a cluster at `now`.
-    #[must_use]
     pub fn lead_of(&self, cluster: ClusterId, now: TimeUs) -> Option<(NodeId, Tenure)> {
         self.tables.load().get(&cluster.sector)?.holder(cluster, now)
     }
 
     /// Returns the latest known lease of a cluster.
-    #[must_use]
     pub fn lease_of(&self, cluster: ClusterId) -> Option<Lease> {
         self.tables.load().get(&cluster.sector)?.get(cluster).copied()
     }
 
     /// Returns the clusters that `node` leads at `now`.
-    #[must_use]
     pub fn led_by(&self, node: NodeId, now: TimeUs) -> BTreeMap<ClusterId, Tenure> {
         self.tables.load().values().flat_map(|leases| leases.held_by(node, now)).collect()
     }

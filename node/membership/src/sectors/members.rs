@@ -27,7 +27,6 @@ const VOTER_AWAY_AFTER_US: i64 = 6 * 3_600 * 1_000_000;
 pub type ClusterHosts = BTreeMap<ClusterId, BTreeMap<NodeId, u32>>;
 
 /// Returns a sector's agent registrations from the ledger.
-#[must_use]
 pub fn registrations(roster: &Roster, sector: SectorId) -> Vec<AgentRegistration> {
     let here = roster.clusters_of(sector);
     let agents = here.flat_map(|cluster| &cluster.agents).filter_map(|agent| roster.agents.get(agent));
@@ -50,7 +49,6 @@ pub(super) fn registration(roster: &Roster, agent: &AgentRecord) -> Option<Agent
 /// the sector's nodes and voters.
 ///
 /// Only nodes that every host can connect to are included.
-#[must_use]
 pub(super) fn candidates(roster: &Roster, sector: SectorId) -> (ClusterHosts, BTreeSet<NodeId>) {
     let mut clusters = ClusterHosts::new();
     for registration in registrations(roster, sector) {
@@ -67,13 +65,11 @@ pub(super) fn candidates(roster: &Roster, sector: SectorId) -> (ClusterHosts, BT
 
 /// Returns the host's assigned cluster in `sector`, which is the cluster of its first agent there. The host sends its
 /// heartbeats to that cluster's lead.
-#[must_use]
 pub fn assigned_cluster(roster: &Roster, host: NodeId, sector: SectorId) -> Option<ClusterId> {
     roster.hosted_by(host).map(|agent| agent.cluster).find(|cluster| cluster.sector == sector)
 }
 
 /// Returns the hosts that send their heartbeats to the lead of `cluster`.
-#[must_use]
 pub fn assigned_hosts(roster: &Roster, cluster: ClusterId) -> BTreeSet<NodeId> {
     let agents = roster.clusters.get(&cluster).map(|record| record.agents.as_slice()).unwrap_or_default();
     let hosts: BTreeSet<NodeId> =
@@ -83,7 +79,6 @@ pub fn assigned_hosts(roster: &Roster, cluster: ClusterId) -> BTreeSet<NodeId> {
 
 /// Returns the sector's nodes that have sent no heartbeat for a day, or for six hours if they are its voters. Voters
 /// report them to the ledger once per day.
-#[must_use]
 pub fn away(roster: &Roster, view: &SectorView, now: TimeUs) -> BTreeSet<NodeId> {
     let is_there = |node: &NodeId| {
         let heard = view.host(*node).map(|heartbeat| heartbeat.last_heartbeat.wall);
@@ -96,7 +91,6 @@ pub fn away(roster: &Roster, view: &SectorView, now: TimeUs) -> BTreeSet<NodeId>
 }
 
 /// Returns the voters of a sector's Raft group.
-#[must_use]
 pub fn voters(roster: &Roster, sector: SectorId) -> &[NodeId] {
     roster.sectors.get(&sector).map(|record| record.voters.as_slice()).unwrap_or_default()
 }
@@ -124,13 +118,11 @@ pub(super) fn is_elected(
 }
 
 /// Returns the id of a sector's current Raft group.
-#[must_use]
 pub fn group_of(roster: &Roster, sector: SectorId) -> GroupId {
     GroupId::sector(sector.0, 0, roster.sectors.get(&sector).map_or(0, |record| record.generation))
 }
 
 /// Returns whether a sector has non-voting nodes. Such nodes receive sector updates by gossip.
-#[must_use]
 pub(super) fn has_followers(roster: &Roster, sector: SectorId) -> bool {
     let record = roster.sectors.get(&sector);
     record.is_some_and(|record| record.nodes.iter().any(|node| !record.voters.contains(node)))

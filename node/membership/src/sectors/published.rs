@@ -12,13 +12,11 @@ pub struct PublishedRegistry(ArcSwap<RegistryView>);
 
 impl PublishedRegistry {
     /// Creates an empty registry.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Returns a snapshot of the latest view, which may be held indefinitely.
-    #[must_use]
     pub fn load(&self) -> Arc<RegistryView> {
         self.0.load_full()
     }

@@ -34,26 +34,22 @@ impl LocalRegistry {
     }
 
     /// Returns the registry of all known sectors, each at its own log position.
-    #[must_use]
     pub fn snapshot(&self) -> Arc<RegistryView> {
         self.published.load()
     }
 
     /// Returns the registry of one sector. It is empty if the sector is unknown.
-    #[must_use]
     pub fn view(&self, sector: SectorId) -> Arc<SectorView> {
         let known = self.published.read(|registry| registry.sector(sector).map(Arc::clone));
         known.unwrap_or_else(|| Arc::new(SectorView::empty(sector)))
     }
 
     /// Returns the hosts of a sector that are offline at `now`. The list is empty if the local state is stale.
-    #[must_use]
     pub fn gone(&self, sector: SectorId, now: TimeUs) -> Vec<GoneHost> {
         self.copies.lock().gone(sector, now)
     }
 
     /// Returns the quarantined agents in this node's own sectors.
-    #[must_use]
     pub fn quarantined(&self) -> BTreeSet<AgentId> {
         self.copies.lock().quarantined(&self.post.roster().load())
     }
@@ -64,19 +60,16 @@ impl LocalRegistry {
     }
 
     /// Returns the log position of the local replica of a sector.
-    #[must_use]
     pub fn version(&self, sector: SectorId) -> FencingToken {
         self.copies.lock().replicas.get(&sector).map_or(FencingToken::NONE, Replica::version)
     }
 
     /// Returns the sectors in which this node is placed, hosts agents or votes. Their leases are always current.
-    #[must_use]
     pub fn own(&self) -> BTreeSet<SectorId> {
         self.copies.lock().own.clone()
     }
 
     /// Returns the sectors whose registry this node continuously replicates. An ordinary node has none.
-    #[must_use]
     pub fn kept(&self) -> BTreeSet<SectorId> {
         self.copies.lock().kept.clone()
     }

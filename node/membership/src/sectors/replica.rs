@@ -68,7 +68,6 @@ pub struct Replica {
 
 impl Replica {
     /// Creates an empty replica of `sector`.
-    #[must_use]
     pub fn new(sector: SectorId) -> Self {
         Self {
             registry: Registry::new(sector),
@@ -80,30 +79,25 @@ impl Replica {
         }
     }
 
-    #[must_use]
     pub const fn registry(&self) -> &Registry {
         &self.registry
     }
 
-    #[must_use]
     pub const fn leases(&self) -> &LeaseTable {
         &self.leases
     }
 
     /// Returns the time at which the replica was last known to be up to date.
-    #[must_use]
     pub const fn refreshed(&self) -> Option<TimeUs> {
         self.refreshed
     }
 
     /// Returns whether any update came from a peer, so that the version may be forged.
-    #[must_use]
     pub const fn has_peer_updates(&self) -> bool {
         self.has_peer_updates
     }
 
     /// Returns whether updates from peers arrive but no longer advance the replica. Request the whole state then.
-    #[must_use]
     pub fn is_stuck(&self) -> bool {
         let times = self.refreshed.zip(self.advanced);
         self.has_peer_updates
@@ -111,7 +105,6 @@ impl Replica {
     }
 
     /// Returns the log position that the replica has reached.
-    #[must_use]
     pub fn version(&self) -> FencingToken {
         self.registry.version()
     }

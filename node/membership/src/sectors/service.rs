@@ -80,7 +80,6 @@ pub struct SectorService {
 
 impl SectorService {
     /// Starts the service. It takes its groups and topics from the ledger.
-    #[must_use]
     pub fn start(parts: SectorParts) -> SectorHandle {
         let SectorParts { post, groups, ledger, stop, is_left_behind, sli_store } = parts;
         let handle = SectorHandle::new(post, sli_store);

@@ -59,7 +59,6 @@ impl SliCollector {
     }
 
     /// Returns the SLIs that this node has recorded or collected.
-    #[must_use]
     pub fn store(&self) -> &SliStore {
         &self.store
     }

@@ -33,7 +33,6 @@ struct State {
 
 impl SliStore {
     /// Loads the history from `file`. A corrupt file resets the history instead of preventing startup.
-    #[must_use]
     pub fn open(file: PathBuf) -> Self {
         let histories = private_file::load_or_move_aside(&file).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read SLI history; starting with an empty one");

@@ -27,7 +27,6 @@ impl VoterGroups {
     }
 
     /// Returns the sectors that this node currently coordinates.
-    #[must_use]
     pub fn coordinated(&self) -> BTreeSet<SectorId> {
         self.coordinated.lock().clone()
     }
@@ -42,7 +41,6 @@ impl VoterGroups {
     }
 
     /// Returns the offences of voters in the sectors in which this node votes.
-    #[must_use]
     pub fn offences(&self) -> Vec<(SectorId, Offence)> {
         let of_sector = |(sector, voter_state): (SectorId, SharedVoterState)| {
             let offences = voter_state.lock().offences.clone();

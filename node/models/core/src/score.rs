@@ -28,26 +28,22 @@ pub struct Change {
 
 impl Marks {
     /// Returns the number of questions.
-    #[must_use]
     pub const fn questions(&self) -> usize {
         self.0.len()
     }
 
     /// Returns the number of right answers.
-    #[must_use]
     pub fn right(&self) -> usize {
         self.0.iter().filter(|is_right| **is_right).count()
     }
 
     /// Returns the share of right answers, from 0 to 1.
-    #[must_use]
     pub fn accuracy(&self) -> f64 {
         self.right() as f64 / self.questions().max(1) as f64
     }
 
     /// Returns the ends of the 95 % confidence interval of the accuracy. It is Wilson's score interval, which also
     /// holds for few questions and near 0 or 1.
-    #[must_use]
     pub fn interval(&self) -> [f64; 2] {
         let count = self.questions().max(1) as f64;
         let accuracy = self.accuracy();
@@ -58,7 +54,6 @@ impl Marks {
     }
 
     /// Compares these marks with `earlier` ones for the same questions.
-    #[must_use]
     pub fn change_from(&self, earlier: &Self) -> Change {
         let count = |wanted| earlier.0.iter().zip(&self.0).filter(|pair| *pair == wanted).count();
         Change { gained: count((&false, &true)), lost: count((&true, &false)) }
@@ -67,7 +62,6 @@ impl Marks {
 
 impl Change {
     /// Returns the probability that chance alone gives a difference as large, by McNemar's exact two-sided test.
-    #[must_use]
     pub fn p_value(self) -> f64 {
         let changed = self.gained.saturating_add(self.lost) as f64;
         // Logarithms keep the binomial terms in range for thousands of questions.
@@ -80,13 +74,11 @@ impl Change {
         (2.0 * tail).min(1.0)
     }
 
-    #[must_use]
     pub fn is_significant(self) -> bool {
         self.p_value() <= SIGNIFICANCE
     }
 
     /// Returns whether the later check is significantly worse.
-    #[must_use]
     pub fn is_regression(self) -> bool {
         self.lost > self.gained && self.is_significant()
     }

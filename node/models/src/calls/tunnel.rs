@@ -62,7 +62,6 @@ pub struct Sockets(PathBuf);
 
 impl Sockets {
     /// Returns the sockets of the node with this data directory.
-    #[must_use]
     pub fn of(data_dir: &Path) -> Self {
         Self(data_dir.join(SOCKETS_DIR))
     }
@@ -72,13 +71,11 @@ impl Sockets {
     }
 
     /// Returns the socket on which the node lends memory.
-    #[must_use]
     pub fn service(&self) -> PathBuf {
         self.0.join("service.sock")
     }
 
     /// Returns the socket of the `rpc-server` that runs for the borrower in `route`.
-    #[must_use]
     pub fn rpc_server(&self, route: Route) -> PathBuf {
         self.0.join(format!("{}-{}.sock", route.agent.0, route.node.0))
     }

@@ -41,7 +41,6 @@ impl From<StoreError> for ConversationError {
 
 impl ConversationError {
     /// Returns the HTTP status code.
-    #[must_use]
     pub const fn status(&self) -> u16 {
         match self {
             Self::Invalid(_) | Self::TooLong(_) => 400,

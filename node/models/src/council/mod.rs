@@ -66,7 +66,6 @@ impl CallLoad {
     pub const SINGLE: Self = Self { drafts: 0 };
 
     /// Returns the most tokens of all calls together, given those of the prompt and of one answer.
-    #[must_use]
     pub fn tokens_max(self, prompt_tokens: u64, answer_tokens: u64) -> u64 {
         // After the drafts comes a merge, and if that fails, an escalation.
         let calls = if self.drafts == 0 { 1 } else { self.drafts + 2 };
@@ -77,7 +76,6 @@ impl CallLoad {
 
 impl Gateway {
     /// Returns the most work that a request to `model` can cause.
-    #[must_use]
     pub fn load_of(&self, model: &str) -> CallLoad {
         if virtual_model(model) != Some(COUNCIL) {
             return CallLoad::SINGLE;

@@ -27,13 +27,11 @@ impl<T> FileSet<T> {
     }
 
     /// Returns whether the files are stored as a directory.
-    #[must_use]
     pub fn is_directory(&self) -> bool {
         self.iter().count() > 1
     }
 
     /// Returns each file with its name in the directory. llama.cpp finds the other parts by the name of the first.
-    #[must_use]
     pub fn named(&self) -> FileSet<(String, &T)> {
         FileSet {
             parts: part_names(STEM, self.parts.len()).into_iter().zip(&self.parts).collect(),
@@ -42,9 +40,6 @@ impl<T> FileSet<T> {
     }
 
     /// Converts each value.
-    ///
-    /// # Errors
-    /// Returns the first error of `convert`.
     pub fn try_map<U, E>(&self, mut convert: impl FnMut(&T) -> Result<U, E>) -> Result<FileSet<U>, E> {
         let parts = self.parts.iter().map(&mut convert).collect::<Result<Vec<U>, E>>()?;
         let projector = self.projector.as_ref().map(convert).transpose()?;
@@ -54,19 +49,16 @@ impl<T> FileSet<T> {
 
 impl FileSet<BlobRef> {
     /// Reads a directory's listing. Returns `None` unless `mesh30k model add` could have made it.
-    #[must_use]
     pub fn of_directory(listing: &[u8]) -> Option<Self> {
         Self::from_tree(&Tree::from_bytes(listing).ok()?)
     }
 
     /// Returns the size of all files.
-    #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.iter().fold(0, |sum: u64, blob| sum.saturating_add(blob.size))
     }
 
     /// Returns the entries of the directory.
-    #[must_use]
     pub fn entries(&self) -> BTreeMap<String, TreeEntry> {
         self.named().iter().map(|(name, blob)| (name.clone(), TreeEntry::File(**blob))).collect()
     }
@@ -91,13 +83,11 @@ fn split_name(path: &str) -> Option<(&str, usize)> {
 }
 
 /// Returns a file's path without the number of its part and without `.gguf`.
-#[must_use]
 pub fn stem(path: &str) -> &str {
     split_name(path).map_or_else(|| path.trim_end_matches(".gguf"), |(stem, _)| stem)
 }
 
 /// Returns the paths of all parts of the model to which `path` belongs.
-#[must_use]
 pub fn parts_of(path: &str) -> Vec<String> {
     match split_name(path) {
         Some((stem, count @ 2..)) => part_names(stem, count),

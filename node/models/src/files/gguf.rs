@@ -100,13 +100,11 @@ impl Header {
     }
 
     /// Returns whether the file is the vision projector of a model.
-    #[must_use]
     pub fn is_projector(&self) -> bool {
         self.architecture == "clip"
     }
 
     /// Returns what the model is for, from the fields that llama.cpp's `convert_hf_to_gguf.py` writes.
-    #[must_use]
     pub const fn kind(&self) -> ModelKind {
         match self.pooling {
             POOLING_RANK => ModelKind::Reranker,

@@ -10,7 +10,6 @@ use super::{FileSet, Header};
 const VALUE_BYTES_MAX: usize = 256;
 
 /// Returns the description of a model's listing.
-#[must_use]
 pub fn description(header: &Header, source: &str, sha256: Option<&str>, files: &FileSet<BlobRef>) -> String {
     let directory_bytes = files.is_directory().then(|| files.size_bytes().to_string());
     let parameters = header.parameters.to_string();

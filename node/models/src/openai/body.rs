@@ -52,7 +52,6 @@ impl RequestBody {
     }
 
     /// Returns the bytes of a field, or `None` if it is missing or null.
-    #[must_use]
     pub fn raw(&self, name: &str) -> Option<&RawValue> {
         self.0.iter().find(|(key, value)| key == name && value.get() != "null").map(|(_, value)| &**value)
     }
@@ -67,7 +66,6 @@ impl RequestBody {
     }
 
     /// Returns a field, or null if it is missing.
-    #[must_use]
     pub fn value(&self, name: &str) -> Value {
         self.get(name).ok().flatten().unwrap_or_default()
     }
@@ -102,7 +100,6 @@ impl RequestBody {
         self.0.iter().map(|(name, _)| name.as_str())
     }
 
-    #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         self.encode(|_| true)
     }
@@ -113,7 +110,6 @@ impl RequestBody {
     }
 
     /// Returns the size of the encoded body, without any escapes in the names of its fields.
-    #[must_use]
     pub fn size_bytes(&self) -> usize {
         // A field also has two quotes, a colon, and a comma or the closing brace.
         1 + self.0.iter().map(|(name, value)| name.len() + value.get().len() + 4).sum::<usize>()

@@ -81,20 +81,17 @@ impl OpenAiError {
     }
 
     /// Returns whether the prompt did not fit the model's context window. Servers have no common code for this.
-    #[must_use]
     pub fn is_context_overflow(&self) -> bool {
         let text = self.original.as_deref().unwrap_or(&self.message);
         ["context_length", "context length", "context_size", "context size"].iter().any(|sign| text.contains(sign))
     }
 
     /// Returns the model server's own body, or else the JSON body in OpenAI's form.
-    #[must_use]
     pub fn body(&self) -> String {
         self.body_for(Vendor::OpenAi)
     }
 
     /// Returns the response for the SDKs of `vendor`.
-    #[must_use]
     pub fn response_for(&self, vendor: Vendor) -> Response {
         let retry = [("x-should-retry", self.is_retryable.to_string())];
         (self.status, [(header::CONTENT_TYPE, "application/json")], retry, self.body_for(vendor)).into_response()

@@ -40,18 +40,15 @@ pub struct Gateway {
 
 impl Gateway {
     /// Creates a gateway with an empty cache of idempotency keys.
-    #[must_use]
     pub fn new(models: Models, scores: Scores) -> Self {
         Self { models, scores, replays: idempotency::Replays::default() }
     }
 
-    #[must_use]
     pub const fn models(&self) -> &Models {
         &self.models
     }
 
     /// Returns the scores by which `auto` and `council` rank the models.
-    #[must_use]
     pub const fn scores(&self) -> &Scores {
         &self.scores
     }

@@ -43,13 +43,11 @@ impl Summary {
     }
 
     /// Returns the sources of a council's reply.
-    #[must_use]
     pub fn sources(&self) -> Option<Sources> {
         Sources::deserialize(self.notes.get(COUNCIL)?).ok()
     }
 
     /// Returns the reply's `mesh30k` object.
-    #[must_use]
     pub fn to_json(&self) -> Value {
         let bill = serde_json::to_value(self.bill).unwrap_or_default();
         let fields = bill.as_object().into_iter().flatten().chain(&self.notes);
@@ -148,9 +146,6 @@ impl Reply {
     }
 
     /// Returns a reply with this text, in the format that `request` asks for. It has no bill.
-    ///
-    /// # Errors
-    /// Fails only on a bug.
     pub fn of_text(request: &Request, text: &str, usage: Usage) -> Result<Self, OpenAiError> {
         let mut reply = Self::default();
         let mut plain = PlainText::new(request);
@@ -174,7 +169,6 @@ impl Reply {
         Self { composed: Some(events), ..Self::default() }
     }
 
-    #[must_use]
     pub const fn is_stream(&self) -> bool {
         self.whole.is_none()
     }
@@ -251,7 +245,6 @@ impl Reply {
 
     /// Returns the body of a whole reply, or `None` for a stream. A JSON object gets its `mesh30k` field, so call
     /// [`Self::finish`] first.
-    #[must_use]
     pub fn into_body(self) -> Option<Vec<u8>> {
         Some(match self.whole? {
             Whole::Object(object) => object.with(MESH_FIELD, &self.summary.to_json()).to_bytes(),

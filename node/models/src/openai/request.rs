@@ -40,7 +40,6 @@ pub struct Request {
 
 impl Request {
     /// Creates a request that `token` pays for, or else the node's owner.
-    #[must_use]
     pub const fn new(endpoint: Endpoint, body: RequestBody, token: Option<TokenId>) -> Self {
         let is_delegated = token.is_some();
         Self { endpoint, body, token, is_delegated, rate_max: None, conversation: None, group: None, bill: None }
@@ -55,7 +54,6 @@ impl Request {
         self.body.get("model")?.ok_or_else(missing)
     }
 
-    #[must_use]
     pub fn is_stream(&self) -> bool {
         self.endpoint.info().product.has_tokens() && self.body.value("stream") == true
     }
@@ -75,7 +73,6 @@ impl Request {
 
     /// Returns the request's limit on the generated tokens of one choice. Servers differ in which field wins, so this
     /// is the largest. Invalid values are left for the server to refuse.
-    #[must_use]
     pub fn max_tokens(&self) -> Option<u32> {
         let info = self.endpoint.info();
         if !info.product.has_tokens() {

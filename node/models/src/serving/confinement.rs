@@ -20,9 +20,6 @@ const SHARED_PREFIXES: [&str; 4] = ["usr", "local", ".local", ".cargo"];
 const SCRIPT_BYTES_MAX: u64 = 64 << 10;
 
 /// Checks that this machine can confine a program.
-///
-/// # Errors
-/// Fails with the reason why it cannot.
 pub fn check_confinement() -> io::Result<()> {
     let mut trial = Command::new("/bin/sh");
     confine_server(trial.args(["-c", ":"]), Grants::default())?;

@@ -94,9 +94,6 @@ impl RemoteLayers {
 impl Llama {
     /// Finds the program in this process's `PATH`, and remembers what it needs from this environment. Returns `None` if
     /// it is not there.
-    ///
-    /// # Errors
-    /// Fails if the working directory cannot be read.
     pub fn find(arguments: Vec<String>) -> io::Result<Option<Self>> {
         let folders = std::env::var_os("PATH").unwrap_or_default();
         let found = std::env::split_paths(&folders).map(|folder| folder.join(PROGRAM)).find(|path| path.is_file());

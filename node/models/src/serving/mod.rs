@@ -105,7 +105,6 @@ struct Shared {
 
 impl Serving {
     /// Starts serving the models that the settings in `data_dir` select, and deleting the files of removed models.
-    #[must_use]
     pub fn start(tasks: &TaskHandle, agents: AttachService, calls: Models, data_dir: &Path) -> Self {
         let settings = Settings::read(data_dir).map(Arc::new);
         let shared = Arc::new(Shared {
@@ -176,7 +175,6 @@ impl Serving {
     }
 
     /// Returns whether the agent `name` is a model that this node serves.
-    #[must_use]
     pub fn serves(&self, name: AgentName) -> bool {
         self.0.find(name).is_ok()
     }
@@ -190,7 +188,6 @@ impl Serving {
     }
 
     /// Returns warnings about settings that are not in use, and about recent crashes.
-    #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         let warn = |text: String| Severity::Warn.of(FindingKind::Agents, text);
         let mut findings = Vec::new();

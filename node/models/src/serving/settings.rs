@@ -84,17 +84,11 @@ impl ModelOptions {
 
 impl Settings {
     /// Reads the settings of the node in `data_dir`. Without a file, it serves nothing.
-    ///
-    /// # Errors
-    /// Fails if the file is unreadable or invalid.
     pub fn read(data_dir: &Path) -> Result<Self, FileError> {
         private_file::load(&data_dir.join(FILE))
     }
 
     /// Replaces the settings of the node in `data_dir`. A running node reads them when it is asked to.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be written.
     pub fn write(&self, data_dir: &Path) -> Result<(), FileError> {
         private_file::save(&data_dir.join(FILE), self)
     }
@@ -102,7 +96,6 @@ impl Settings {
 
 impl Service {
     /// Returns whether the owner has named no models.
-    #[must_use]
     pub fn serves_all(&self) -> bool {
         self.names.is_empty() && self.listings.is_empty()
     }

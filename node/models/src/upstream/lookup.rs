@@ -95,14 +95,12 @@ impl Found {
     }
 
     /// Returns the facts as a report to the node.
-    #[must_use]
     pub const fn report(&self) -> ModelReport {
         let Facts { state, kind, context_tokens, parameters, abilities, .. } = self.facts;
         ModelReport { state, kind, file: None, context_tokens, parameters, abilities, failure: None }
     }
 
     /// Returns a sentence that says which model was found, and where.
-    #[must_use]
     pub fn summary(&self) -> String {
         let alias = if self.id == self.wanted { String::new() } else { format!(" as {}", one_line(&self.id)) };
         format!("{} is served at {}{alias}", self.wanted, self.address.url)

@@ -64,7 +64,6 @@ pub struct Model {
 
 impl Model {
     /// Returns a client for a model that was found.
-    #[must_use]
     pub fn new(found: Found) -> Self {
         let is_llama_cpp = found.is_llama_cpp();
         Self { id: found.id, kind: found.facts.kind, is_llama_cpp, upstream: Upstream::new(found.address) }

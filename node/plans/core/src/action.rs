@@ -79,7 +79,6 @@ pub enum Hazard {
 
 impl Action {
     /// Returns the built-in actions.
-    #[must_use]
     pub fn built_in() -> &'static [Self] {
         // A test checks that the file parses.
         static ALL: LazyLock<Vec<Action>> =
@@ -88,7 +87,6 @@ impl Action {
     }
 
     /// Returns the parameter that plans write as `name`.
-    #[must_use]
     pub fn parameter(&self, name: &str) -> Option<&Parameter> {
         self.parameters.iter().find(|parameter| parameter.name == name)
     }

@@ -398,7 +398,6 @@ pub struct AuditEntry {
 
 impl AuditEntry {
     /// Returns the hash that this entry must have. `previous` is the hash of the entry before it, or the run's id.
-    #[must_use]
     pub fn chain(&self, previous: &Hash) -> Hash {
         let number = self.number.to_le_bytes();
         let at = self.at.0.to_le_bytes();

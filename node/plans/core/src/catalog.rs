@@ -20,19 +20,16 @@ pub struct Catalog {
 
 impl Catalog {
     /// Returns the catalog for checking a plan without a node.
-    #[must_use]
     pub fn offline() -> Self {
         Self { actions: Action::built_in().to_vec(), agents: None, models: None, denied: Vec::new() }
     }
 
     /// Returns the action with this name, even if it is denied.
-    #[must_use]
     pub fn action(&self, name: &str) -> Option<&Action> {
         self.actions.iter().find(|action| action.name == name)
     }
 
     /// Returns the entry of [`Self::denied`] that forbids an action.
-    #[must_use]
     pub fn denial(&self, action: &Action) -> Option<&str> {
         let matches = |entry: &str, name: &str| match entry.strip_suffix('*') {
             Some(prefix) => name.starts_with(prefix),

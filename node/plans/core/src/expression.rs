@@ -77,7 +77,6 @@ impl Function {
         (Self::Trim, "trim", 1),
     ];
 
-    #[must_use]
     pub fn name(self) -> &'static str {
         Self::ALL.iter().find(|(function, ..)| *function == self).map_or("", |(_, name, _)| name)
     }

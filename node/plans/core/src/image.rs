@@ -16,14 +16,12 @@ pub struct Found<'a> {
 }
 
 /// Returns an image as text. Returns `None` unless `mime_type` is that of an image and `base64` has only Base64 digits.
-#[must_use]
 pub fn to_text(mime_type: &str, base64: &str) -> Option<String> {
     let url = format!("data:{mime_type};base64,{base64}");
     is_image_url(&url).then(|| format!("{START}{url})"))
 }
 
 /// Finds the first image in a text, in linear time.
-#[must_use]
 pub fn find(text: &str) -> Option<Found<'_>> {
     text.match_indices(START).find_map(|(position, _)| {
         let (before, rest) = text.split_at_checked(position)?;

@@ -96,7 +96,6 @@ impl Target {
     pub const ALL: [Self; 4] = [Self::Command, Self::Path, Self::Tool, Self::Recipient];
 
     /// Returns the name that the target has in `may_choose`.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Command => "command",
@@ -107,7 +106,6 @@ impl Target {
     }
 
     /// Returns the words that follow "can choose" in a message.
-    #[must_use]
     pub const fn meaning(self) -> &'static str {
         match self {
             Self::Command => "a command, its arguments, or input that it may run as code",

@@ -100,7 +100,6 @@ pub enum OnFailure {
 
 impl Program {
     /// Returns all steps in the order of the source, each block before its steps.
-    #[must_use]
     pub fn all_steps(&self) -> Vec<&Step> {
         let mut all = Vec::new();
         let mut open: Vec<&Step> = self.steps.iter().rev().collect();
@@ -114,13 +113,11 @@ impl Program {
     }
 
     /// Returns the actions that the plan uses, by name.
-    #[must_use]
     pub fn actions(&self) -> BTreeMap<&str, &Action> {
         self.all_steps().into_iter().filter_map(Step::action).map(|action| (action.name.as_str(), action)).collect()
     }
 
     /// Returns the values that a step's `parameter` can have, if it is a parameter of the plan that has `choices`.
-    #[must_use]
     pub fn choices(&self, step: &Step, parameter: &str) -> Option<&[String]> {
         let Body::Call { arguments, .. } = &step.body else { return None };
         let Expression::Name(name) = arguments.get(parameter)? else { return None };
@@ -129,7 +126,6 @@ impl Program {
     }
 
     /// Returns the highest hazard level of the plan's actions.
-    #[must_use]
     pub fn hazard(&self) -> Hazard {
         self.actions().values().map(|action| action.hazard).max().unwrap_or(Hazard::None)
     }
@@ -137,20 +133,17 @@ impl Program {
 
 impl Step {
     /// Returns the action that the step calls.
-    #[must_use]
     pub fn action(&self) -> Option<&Action> {
         if let Body::Call { action, .. } = &self.body { Some(action) } else { None }
     }
 
     /// Returns an argument if it is a constant. The checker folds lists and records of constants into constants.
-    #[must_use]
     pub fn constant(&self, parameter: &str) -> Option<&Value> {
         let Body::Call { arguments, .. } = &self.body else { return None };
         if let Expression::Constant(value) = arguments.get(parameter)? { Some(value) } else { None }
     }
 
     /// Returns whether the plan's author named the step. The names that the checker gives contain `.` or `(`.
-    #[must_use]
     pub fn is_named(&self) -> bool {
         !self.name.contains(['.', '('])
     }

@@ -14,7 +14,6 @@ const KEY_LINE_BYTES_MIN: usize = 20;
 const TOKENS_MAX: usize = 7;
 
 /// Hides a person's `answers`, also in escaped form, and secrets in well-known formats.
-#[must_use]
 pub fn redact(text: &str, answers: &[String]) -> String {
     let mut text = text.to_owned();
     for answer in answers.iter().map(|it| it.trim()).filter(|it| it.chars().count() >= ANSWER_CHARS_MIN) {

@@ -94,7 +94,6 @@ impl Schedule {
 
 impl Timetable {
     /// Activates a schedule. Its first tick is after `now`.
-    #[must_use]
     pub fn new(schedule: Schedule, now: TimeMs) -> Self {
         Self { schedule, handled: vec![(TimeMs(0), now)], last: None, is_restored: false }
     }
@@ -129,7 +128,6 @@ impl Timetable {
 
     /// Returns whether the clock is before the tick that was handled last. If so, call [`Self::rewind`] before
     /// [`Self::due`].
-    #[must_use]
     pub fn has_clock_gone_back(&self, now: TimeMs) -> bool {
         self.last.is_some_and(|last| now < last)
     }
@@ -165,7 +163,6 @@ impl Timetable {
     }
 
     /// Returns the next tick that has not been handled, unless it is at or after `expires`.
-    #[must_use]
     pub fn next(&self, now: TimeMs, expires: TimeMs) -> Option<TimeMs> {
         let mut tick = self.schedule.after(now)?;
         while let Some((_, end)) = self.range_of(tick) {
@@ -180,7 +177,6 @@ impl Timetable {
 }
 
 /// Returns the id of a tick's run. It is the same after a crash, so one tick cannot start two runs.
-#[must_use]
 pub fn run_id(plan: Hash, tick: TimeMs) -> Hash {
     Hash::derive("mesh30k scheduled run v1", &[&plan.0, &tick.0.to_le_bytes()])
 }

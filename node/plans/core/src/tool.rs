@@ -48,7 +48,6 @@ impl Action {
     /// - A parameter that is named like a modifier or a keyword gets a suffix, as in `when_`. Calls must use its
     ///   [`Parameter::tool_name`], if it has one.
     /// - The result is a text: the job's output. That is the tool's text content, or else its structured content as JSON.
-    #[must_use]
     pub fn of_tool(agent: &str, tool: &Tool) -> Self {
         let mut group = identifier(agent);
         let own = identifier(&tool.name);
@@ -86,7 +85,6 @@ impl Action {
     /// Returns the actions of `(agent, tool)` pairs, sorted by name.
     ///
     /// Tools that would have the same name are all left out, so that a new tool cannot take the calls of another.
-    #[must_use]
     pub fn of_tools<'a>(tools: impl IntoIterator<Item = (&'a str, &'a Tool)>) -> Vec<Self> {
         let mut all: Vec<Self> = tools.into_iter().map(|(agent, tool)| Self::of_tool(agent, tool)).collect();
         all.sort_by(|one, other| one.name.cmp(&other.name));

@@ -46,9 +46,6 @@ pub enum Value {
 /// Reads files for expressions that need their text.
 pub trait Contents: Send + Sync {
     /// Returns the bytes of a blob of at most [`TEXT_BYTES_MAX`] bytes.
-    ///
-    /// # Errors
-    /// Returns [`ValueError::Unreadable`] if the blob cannot be read.
     fn read(&self, blob: BlobRef) -> Result<Vec<u8>, ValueError>;
 }
 
@@ -70,13 +67,11 @@ enum Stored {
 
 impl Value {
     /// Returns a copy of a text as a value.
-    #[must_use]
     pub fn text(text: &str) -> Self {
         Self::Text(text.into())
     }
 
     /// Returns a record. Of several fields with one name, the last wins.
-    #[must_use]
     pub fn record<'a>(fields: impl IntoIterator<Item = (&'a str, Self)>) -> Self {
         Self::Record(Arc::new(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()))
     }
@@ -117,7 +112,6 @@ impl Value {
     }
 
     /// Returns the total size of the files in the value, without those in directories.
-    #[must_use]
     pub fn file_bytes(&self) -> u64 {
         let mut bytes = 0_u64;
         self.for_each_leaf(&mut |leaf| {
@@ -167,7 +161,6 @@ impl Value {
     }
 
     /// Returns the hash and size of a text or a file, which do not depend on where its bytes are kept.
-    #[must_use]
     pub fn content(&self) -> Option<BlobRef> {
         match self {
             Self::Text(text) => Some(BlobRef::of(text.as_bytes())),
@@ -194,7 +187,6 @@ impl Value {
     }
 
     /// Returns whether no part of the value is [`Self::Unknown`].
-    #[must_use]
     pub fn is_known(&self) -> bool {
         let mut is_known = true;
         self.for_each_leaf(&mut |leaf| is_known &= *leaf != Self::Unknown);
@@ -202,7 +194,6 @@ impl Value {
     }
 
     /// Returns the kind of the value for error messages, such as `a list`.
-    #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Null => "null",

@@ -36,12 +36,10 @@ pub struct Run {
 }
 
 impl Run {
-    #[must_use]
     pub fn row(&self) -> RunRow {
         self.view.borrow().detail.run.clone()
     }
 
-    #[must_use]
     pub fn detail(&self) -> RunDetail {
         let view = self.view.borrow().clone();
         view.into_detail()

@@ -85,7 +85,6 @@ impl Runs {
     }
 
     /// Returns all runs, newest first.
-    #[must_use]
     pub fn list(&self) -> Vec<RunRow> {
         let mut rows: Vec<_> = self.lock().values().map(|run| (run.order(), run.row())).collect();
         rows.sort_by_key(|(order, _)| std::cmp::Reverse(*order));

@@ -70,9 +70,6 @@ fn follow_epoch(services: &Services, plans: &Store) -> io::Result<()> {
 
 impl Plans {
     /// Loads the stored plans, and resumes their runs and schedules.
-    ///
-    /// # Errors
-    /// Fails if the directory `plans` in the data directory cannot be created or read.
     pub fn open(services: Services) -> io::Result<Self> {
         let services = Arc::new(services);
         let store = Store::open(&services.data_dir)?;
@@ -96,7 +93,6 @@ impl Plans {
         Ok(plans)
     }
 
-    #[must_use]
     pub fn runs(&self) -> &Runs {
         &self.0.runs
     }

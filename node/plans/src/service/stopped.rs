@@ -13,15 +13,11 @@ pub struct StoredPlans(Store);
 
 impl StoredPlans {
     /// Loads the plans, without the damaged ones.
-    ///
-    /// # Errors
-    /// Fails if their directory cannot be created or listed.
     pub fn open(data_dir: &Path) -> io::Result<Self> {
         Store::open(data_dir).map(Self)
     }
 
     /// Returns the plans, without the fields that depend on the time and the policy.
-    #[must_use]
     pub fn rows(&self) -> Vec<PlanRow> {
         self.0.all().iter().map(|record| record.row()).collect()
     }

@@ -46,7 +46,6 @@ pub struct ConflictHandle {
 
 impl ConflictHandle {
     /// Returns the conflict counts of all sectors, as last reported by their coordinators.
-    #[must_use]
     pub fn counts(&self) -> ConflictCounts {
         self.mesh.sectors().conflict_counts()
     }

@@ -19,7 +19,6 @@ pub struct DiskHandle(Arc<Inner>);
 
 impl DiskHandle {
     /// Creates a handle that reports the disk as writable until the first reading.
-    #[must_use]
     pub fn new(path: PathBuf, limits: DiskLimits) -> Self {
         Self(Arc::new(Inner { path, limits, seen: watch::Sender::default() }))
     }
@@ -30,26 +29,22 @@ impl DiskHandle {
     }
 
     /// Returns the latest state and reading.
-    #[must_use]
     pub fn seen(&self) -> (DiskState, DiskReading) {
         *self.0.seen.borrow()
     }
 
     /// Returns true if the node must not write new data.
-    #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.seen().0 == DiskState::ReadOnly
     }
 
     /// Returns whether `bytes` more would leave the high watermark free. Returns true until the first reading.
-    #[must_use]
     pub fn has_room_for(&self, bytes: u64) -> bool {
         let (_, reading) = self.seen();
         reading == DiskReading::default() || reading.free_bytes >= self.0.limits.resume_bytes.saturating_add(bytes)
     }
 
     /// Returns an error message with advice if the node is read-only, and `None` otherwise.
-    #[must_use]
     pub fn refusal(&self) -> Option<String> {
         self.is_read_only().then(|| self.sentence())
     }
@@ -61,19 +56,16 @@ impl DiskHandle {
     }
 
     /// Returns the free-space thresholds.
-    #[must_use]
     pub fn limits(&self) -> DiskLimits {
         self.0.limits
     }
 
     /// Returns the monitored directory.
-    #[must_use]
     pub fn path(&self) -> &std::path::Path {
         &self.0.path
     }
 
     /// Returns a human-readable description of the state.
-    #[must_use]
     pub fn sentence(&self) -> String {
         let (state, DiskReading { free_bytes, total_bytes }) = self.seen();
         let DiskLimits { read_only_bytes, resume_bytes } = self.0.limits;

@@ -37,7 +37,6 @@ pub enum DiskState {
 }
 
 impl DiskState {
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Writable => "writable",
@@ -57,13 +56,11 @@ pub struct DiskWatch {
 
 impl DiskWatch {
     /// Creates the state machine in the given state.
-    #[must_use]
     pub const fn new(limits: DiskLimits, state: DiskState) -> Self {
         Self { limits, state, told: None }
     }
 
     /// Returns the state after the latest reading.
-    #[must_use]
     pub const fn state(&self) -> DiskState {
         self.state
     }

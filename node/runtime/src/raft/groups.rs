@@ -26,13 +26,11 @@ pub struct ProcessGroups {
 
 impl ProcessGroups {
     /// Stores the dependencies. The group set itself is created by [`Self::of`].
-    #[must_use]
     pub const fn new(store_id: StoreId, kv: Arc<dyn KvStore>, control: Control, roster: SharedRoster) -> Self {
         Self { store_id, kv, control, roster, made: Mutex::new(None) }
     }
 
     /// Returns the group set if it has been created.
-    #[must_use]
     pub fn made(&self) -> Option<GroupSet<RaftRuntime>> {
         self.made.lock().clone()
     }

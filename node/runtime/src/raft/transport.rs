@@ -34,7 +34,6 @@ pub struct RaftTransport {
 
 impl RaftTransport {
     /// Creates a transport that resolves member ids through the roster.
-    #[must_use]
     pub const fn new(control: Control, roster: SharedRoster) -> Self {
         Self { control, roster }
     }

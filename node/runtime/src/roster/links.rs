@@ -11,7 +11,6 @@ const BACKBONE_DIALS: u64 = 4;
 
 impl Roster {
     /// Returns whether `node` is a voter of some sector.
-    #[must_use]
     pub fn is_hub(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.record.voter_seats > 0)
     }
@@ -38,7 +37,6 @@ impl Roster {
     }
 
     /// Returns the other hubs that `hub` dials: its fellow voters, and a few hubs of other sectors.
-    #[must_use]
     pub fn backbone_of(&self, hub: NodeId) -> BTreeSet<NodeId> {
         let fellows = self.sectors_voted_in_by(hub).flat_map(|sector| self.voters_of(sector.0.into())).copied();
         let distant = (0..BACKBONE_DIALS)

@@ -23,25 +23,21 @@ impl<K, V> Default for Table<K, V> {
 }
 
 impl<K: Ord + Copy, V: Clone> Table<K, V> {
-    #[must_use]
     pub const fn len(&self) -> usize {
         self.len
     }
 
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// Returns the value of `key`.
-    #[must_use]
     pub fn get(&self, key: &K) -> Option<&V> {
         let chunk = self.chunks.get(self.chunk_of(key))?;
         chunk.get(search(chunk, key).ok()?).map(|(_, value)| value)
     }
 
     /// Returns whether `key` has a value.
-    #[must_use]
     pub fn contains_key(&self, key: &K) -> bool {
         self.get(key).is_some()
     }

@@ -95,9 +95,6 @@ pub fn spawn_restarted<S: Send + 'static>(
 }
 
 /// Spawns a critical thread. The process exits if it panics.
-///
-/// # Errors
-/// Fails if the operating system cannot create the thread.
 pub fn critical_thread(
     name: &'static str,
     work: impl FnOnce(&Running) + Send + 'static,

@@ -91,7 +91,6 @@ impl Running {
 }
 
 /// Returns the sorted, distinct names of all long-running loops and threads.
-#[must_use]
 pub fn names() -> Vec<&'static str> {
     let mut names: Vec<_> = running().iter().filter_map(Weak::upgrade).map(|task| task.label.name).collect();
     names.sort_unstable();

@@ -74,9 +74,6 @@ pub enum LogError {
 /// Initialises logging and the panic hook. Call this once per process.
 ///
 /// `override_filter` (the value of `RUST_LOG`) replaces the configured level and the per-crate defaults.
-///
-/// # Errors
-/// See [`LogError`].
 pub fn init(settings: &LogSettings, override_filter: Option<&str>) -> Result<(), LogError> {
     let text = match override_filter {
         Some(text) => text.to_owned(),
@@ -92,9 +89,6 @@ pub fn init(settings: &LogSettings, override_filter: Option<&str>) -> Result<(),
 }
 
 /// Builds the subscriber that [`init`] installs. Both formats print the fields of the enclosing spans with each line.
-///
-/// # Errors
-/// [`LogError::Filter`] if `filter` does not parse.
 pub fn subscriber(
     filter: &str,
     is_json: bool,

@@ -255,7 +255,6 @@ impl Metrics {
     }
 
     /// Returns the number of task runs on this node, and their energy in joules.
-    #[must_use]
     pub fn task_totals(&self) -> (u64, f64) {
         (self.task_s.get_sample_count(), self.task_energy_j.get())
     }
@@ -282,9 +281,6 @@ impl Metrics {
     }
 
     /// Encodes the node's metrics in the Prometheus text format, followed by those of `other` (libp2p's registry).
-    ///
-    /// # Errors
-    /// Returns [`MetricError`] if a registry cannot be encoded.
     pub fn encode(&self, other: Option<&prometheus_client::registry::Registry>) -> Result<String, MetricError> {
         let mut text = TextEncoder::new().encode_to_string(&self.registry.gather())?;
         if let Some(other) = other {

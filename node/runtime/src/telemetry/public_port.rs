@@ -26,7 +26,6 @@ pub static FILE_EXPIRY_S: LazyLock<IntGauge> = LazyLock::new(|| {
 });
 
 /// Returns the time at which the served network file expires, if the node serves one.
-#[must_use]
 pub fn file_expiry() -> Option<TimeMs> {
     let expiry_s = u64::try_from(FILE_EXPIRY_S.get()).ok().filter(|expiry_s| *expiry_s > 0)?;
     Some(TimeMs(expiry_s.saturating_mul(1_000)))

@@ -28,9 +28,6 @@ const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// must return the current state.
 pub trait Machine: Send + Sync {
     /// Returns a client with the assistant's token or without a token, but never with the owner's.
-    ///
-    /// # Errors
-    /// Returns the reason why there is no node, and what the user can do.
     fn node(&self) -> Result<ApiClient, String>;
 
     /// Returns the local files that tools may use.

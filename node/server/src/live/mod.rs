@@ -67,7 +67,6 @@ pub struct LiveHub(Arc<Inner>);
 
 impl LiveHub {
     /// Creates a hub whose streams end when `stop` is cancelled.
-    #[must_use]
     pub fn new(stop: CancellationToken) -> Self {
         let frames = watch::Sender::default();
         let slots = Arc::new(Semaphore::new(VIEWERS_MAX));

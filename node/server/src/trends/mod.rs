@@ -43,7 +43,6 @@ pub struct TrendStore {
 
 impl TrendStore {
     /// Loads the history from `path`. If the file is damaged, the history starts again.
-    #[must_use]
     pub fn open(path: PathBuf) -> Self {
         let rings = private_file::load_or_move_aside::<Rings>(&path)
             .inspect_err(|error| tracing::warn!(%error, "trends were reset"));

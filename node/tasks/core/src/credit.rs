@@ -24,7 +24,6 @@ pub struct Credit {
 
 impl Credit {
     /// Returns how long `account` must wait before the host accepts another job, in milliseconds. 0 means now.
-    #[must_use]
     pub fn wait_ms(&self, account: &AccountId, now: TimeMs) -> u64 {
         self.forgiven.get(account).map_or(0, |at| at.since_ms(now.plus_ms(ALLOWANCE_MS * FORGIVE_ONE_IN)))
     }

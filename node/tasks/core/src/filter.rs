@@ -35,7 +35,6 @@ pub struct PatternError(usize);
 
 impl TaskFilter {
     /// Returns whether a task matches. `is_own` says whether the client has submitted it.
-    #[must_use]
     pub fn matches(&self, task: &TaskStatus, is_own: bool) -> bool {
         let name = task.name.as_ref().unwrap_or(&task.label);
         (is_own || !self.own)
@@ -46,7 +45,6 @@ impl TaskFilter {
 }
 
 impl NamePattern {
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }

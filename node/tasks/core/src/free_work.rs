@@ -31,7 +31,6 @@ pub enum Change {
 pub struct Outbox(VecDeque<RecordFreeWork>);
 
 impl Outbox {
-    #[must_use]
     pub const fn batches(&self) -> &VecDeque<RecordFreeWork> {
         &self.0
     }

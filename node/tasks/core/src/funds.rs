@@ -84,7 +84,6 @@ struct Escrow {
 
 impl EscrowSize {
     /// Returns the amount that `slots` slots lock.
-    #[must_use]
     pub fn locks(&self, slots: u32) -> Uftns {
         Uftns(self.amount.0.saturating_add(self.reserve.0).saturating_mul(slots.into()))
     }
@@ -95,9 +94,6 @@ impl Funds {
     ///
     /// `room` is the amount that may still be locked, `parts_left` the number of parts without a result, and `reserve`
     /// gives the reserve for an amount.
-    ///
-    /// # Errors
-    /// Fails if `reserve` does.
     pub fn step(
         &mut self,
         need: Need,
@@ -135,7 +131,6 @@ impl Funds {
     }
 
     /// Returns the amount that is locked in open escrows.
-    #[must_use]
     pub fn locked(&self) -> Uftns {
         let open = self.escrows.values().filter(|escrow| escrow.is_open);
         let locked = open.map(|escrow| escrow.size.locks(escrow.size.slots.saturating_sub(escrow.paid)).0);
@@ -144,15 +139,11 @@ impl Funds {
 
     /// Returns the escrows that the task must cancel before it is settled, each with the time when it was signed.
     /// No time is after `now`: otherwise a task would wait for as long as a wrong clock was ahead.
-    #[must_use]
     pub fn to_close(&self, now: TimeMs) -> Vec<(EscrowId, TimeMs)> {
         self.escrows.iter().map(|(id, escrow)| (*id, escrow.signed.min(now))).collect()
     }
 
     /// Finds an escrow that has opened unnoticed. `room` is the amount that may still be locked.
-    ///
-    /// # Errors
-    /// Fails if the ledger cannot be read.
     pub fn opened_late(&self, room: Uftns, ledger: &dyn LedgerView) -> Result<Option<LateOpening>, StateError> {
         for (id, Escrow { size, is_open, .. }) in &self.escrows {
             if !is_open && ledger.status(id)? == Some(EscrowStatus::Open) {

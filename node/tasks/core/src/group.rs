@@ -79,7 +79,6 @@ pub struct Barrier {
 
 impl GroupStatus {
     /// Returns whether enough parts have succeeded.
-    #[must_use]
     pub const fn is_met(&self) -> bool {
         self.succeeded >= self.minimum
     }
@@ -87,7 +86,6 @@ impl GroupStatus {
 
 impl Barrier {
     /// Creates the barrier of a gang that needs `minimum` parts.
-    #[must_use]
     pub const fn new(minimum: u32) -> Self {
         Self {
             minimum: minimum as usize,
@@ -136,7 +134,6 @@ impl Barrier {
 }
 
 /// Returns the start time for hosts of which the slowest has answered in `round_trip_ms`.
-#[must_use]
 pub fn start_time(round_trip_ms: u64, now: MeshTimeUs) -> MeshTimeUs {
     let lead_ms = round_trip_ms.saturating_mul(LEAD_ROUND_TRIPS).saturating_add(LEAD_MS_MIN);
     now.plus_us(i64::try_from(lead_ms.saturating_mul(1_000)).unwrap_or(i64::MAX))

@@ -53,7 +53,6 @@ impl From<InheritanceError> for Failure {
 
 impl PartDirs {
     /// A part whose name is not a relative path is identified by its index.
-    #[must_use]
     pub fn new(part: u32, name: &str) -> Self {
         let name = if check_path(name).is_ok() { name } else { "" };
         let (shared, file) =
@@ -64,7 +63,6 @@ impl PartDirs {
     }
 
     /// A part of a task with `all` always has its own directory, which is named after its member.
-    #[must_use]
     pub fn of_member(part: u32, name: &str) -> Self {
         let own = if check_path(name).is_ok() { format!("{name}/") } else { format!("part-{part}/") };
         Self { shared: own.clone(), own }
@@ -73,7 +71,6 @@ impl PartDirs {
 
 /// Returns where later tasks find the `out/` of a task with these directories. As with `--mount`, a directory below the
 /// working directory keeps its path, and any other its last name. The result is a prefix for a relative path.
-#[must_use]
 pub fn inherited_out_dir(output_dir: Option<&str>, work_dir: Option<&str>) -> String {
     let output_dir = Path::new(output_dir.unwrap_or_default());
     let below = work_dir.and_then(|work_dir| output_dir.strip_prefix(work_dir).ok());
@@ -87,7 +84,6 @@ pub fn inherited_out_dir(output_dir: Option<&str>, work_dir: Option<&str>) -> St
 
 impl<'a> WrittenFiles<'a> {
     /// Starts without files.
-    #[must_use]
     pub fn new(spec: &'a TaskSpec) -> Self {
         let out_dir = inherited_out_dir(spec.options.output_dir.as_deref(), spec.options.work_dir.as_deref());
         Self { spec, out_dir, versions: BTreeMap::new(), bytes: 0 }

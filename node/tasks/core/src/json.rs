@@ -58,7 +58,6 @@ pub fn parse_untrusted<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
 }
 
 /// Returns the start of an error's text. The whole text can quote a string of the input, at six times its size.
-#[must_use]
 pub fn error_text(error: &Error) -> String {
     let mut buffer = Cursor::new([0_u8; ERROR_BYTES_MAX]);
     let is_cut = write!(buffer, "{error}").is_err();

@@ -17,7 +17,6 @@ pub struct Keywords(BTreeSet<String>);
 
 impl Keywords {
     /// Splits `text` at everything but letters and digits.
-    #[must_use]
     pub fn of(text: &str) -> Self {
         let lowercase = text.to_lowercase();
         let words = lowercase.split(|letter: char| !letter.is_alphanumeric());
@@ -31,7 +30,6 @@ impl Keywords {
     }
 
     /// Returns the `items` that share at least one word, the best match first.
-    #[must_use]
     pub fn search<T>(&self, mut items: Vec<T>, text: impl Fn(&T) -> String) -> Vec<T> {
         items.retain(|item| self.shared_with(&text(item)) > 0);
         self.rank(&mut items, text);

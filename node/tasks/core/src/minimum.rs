@@ -27,7 +27,6 @@ impl Minimum {
     pub const ALL: Self = Self::Percent(100);
 
     /// Returns how many of `total` are needed. A share is rounded up, and a count may exceed `total`.
-    #[must_use]
     pub fn of(self, total: u32) -> u32 {
         match self {
             Self::Count(count) => count,

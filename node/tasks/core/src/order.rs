@@ -129,14 +129,12 @@ pub struct Signed<T> {
 
 impl<T: Signable> Signed<T> {
     /// Signs a message for one chain.
-    #[must_use]
     pub fn new(message: T, context: &ChainContext, key: &SecretKey) -> Self {
         let signature = key.sign(signing_hash(T::DOMAIN, context, &encode(&message)).as_bytes());
         Self { message, signature }
     }
 
     /// Returns whether `key` signed the message for this chain.
-    #[must_use]
     pub fn is_signed_by(&self, key: &PublicKey, context: &ChainContext) -> bool {
         verify(key, signing_hash(T::DOMAIN, context, &encode(&self.message)).as_bytes(), &self.signature)
     }
@@ -144,7 +142,6 @@ impl<T: Signable> Signed<T> {
 
 impl Work {
     /// Returns the hash that a receipt carries as its `input`.
-    #[must_use]
     pub fn hash(&self) -> Hash {
         match self {
             Self::Job(job) => job.hash(),
@@ -154,7 +151,6 @@ impl Work {
     }
 
     /// Returns the module hash that escrows and receipts carry.
-    #[must_use]
     pub fn module(&self) -> Hash {
         match self {
             Self::Job(job) => job.module.hash,
@@ -164,7 +160,6 @@ impl Work {
     }
 
     /// Returns the capability that the escrow and the agent must have.
-    #[must_use]
     pub const fn capability(&self) -> Capabilities {
         match self {
             Self::Job(_) | Self::Native(_) => Capabilities::COMPUTE,
@@ -173,7 +168,6 @@ impl Work {
     }
 
     /// Estimates the memory of the decoded arguments and environment. Short strings take 11 times their encoded size.
-    #[must_use]
     pub fn argument_bytes(&self) -> usize {
         let (Self::Job(Job { args, env, .. }) | Self::Native(NativeJob { args, env, .. })) = self else { return 0 };
         let strings = args.iter().chain(env.keys()).chain(env.values());
@@ -181,7 +175,6 @@ impl Work {
     }
 
     /// Estimates the size of an order for this work, without the inputs that travel in it.
-    #[must_use]
     pub fn order_bytes(&self) -> usize {
         // The ticket names each mount again.
         let work_bytes = borsh::object_length(self).unwrap_or(usize::MAX).saturating_mul(2);
@@ -189,7 +182,6 @@ impl Work {
     }
 
     /// Returns the blob that the program reads on stdin.
-    #[must_use]
     pub const fn stdin(&self) -> BlobRef {
         match self {
             Self::Job(job) => job.stdin,
@@ -199,7 +191,6 @@ impl Work {
     }
 
     /// Returns the files that the work needs outside its mounts.
-    #[must_use]
     pub fn files(&self) -> Vec<BlobRef> {
         match self {
             Self::Job(job) => vec![job.module, job.stdin],
@@ -208,7 +199,6 @@ impl Work {
         }
     }
 
-    #[must_use]
     pub fn mounts(&self) -> &[Mount] {
         match self {
             Self::Job(job) => &job.mounts,
@@ -224,7 +214,6 @@ impl Work {
     }
 
     /// Returns how a native job saves its state, if it does.
-    #[must_use]
     pub const fn checkpoint_policy(&self) -> Option<&CheckpointPolicy> {
         if let Self::Native(job) = self { job.checkpoint.as_ref() } else { None }
     }
@@ -239,7 +228,6 @@ impl Work {
     }
 
     /// Returns the price of a run that used `fuel`, or `usage` if the agent is a language model.
-    #[must_use]
     pub fn price(&self, rate: Uftns, fuel: u64, usage: Option<Usage>) -> Uftns {
         match self {
             Self::Job(_) => job_price(rate, fuel),
@@ -250,20 +238,17 @@ impl Work {
 }
 
 /// Returns the module hash of every native job. A safety policy that denies it stops all native jobs.
-#[must_use]
 pub fn native_module() -> Hash {
     Hash::derive("mesh30k native module v1", &[])
 }
 
 /// Returns the price of a job that used `fuel`, rounded up.
-#[must_use]
 pub fn job_price(rate: Uftns, fuel: u64) -> Uftns {
     let billed = u128::from(fuel.saturating_add(START_FUEL));
     Uftns(u64::try_from(billed.saturating_mul(rate.0.into()).div_ceil(FUEL_PER_RATE.into())).unwrap_or(u64::MAX))
 }
 
 /// Returns the price of a call to an attached agent. Language models are paid per 1,000 tokens, and others per call.
-#[must_use]
 pub fn call_price(skill: Skill, rate: Uftns, usage: Option<Usage>) -> Uftns {
     match skill {
         Skill::Infer => token_price(usage.map_or(0, Usage::tokens), rate),
@@ -272,20 +257,17 @@ pub fn call_price(skill: Skill, rate: Uftns, usage: Option<Usage>) -> Uftns {
 }
 
 /// Returns the most fuel that `limit` pays for. A free job has no limit, so it never pauses.
-#[must_use]
 pub fn fuel_for(rate: Uftns, limit: Uftns) -> u64 {
     let billed = u128::from(limit.0).saturating_mul(FUEL_PER_RATE.into()).checked_div(rate.0.into());
     billed.and_then(|fuel| u64::try_from(fuel).ok()).map_or(u64::MAX, |fuel| fuel.saturating_sub(START_FUEL))
 }
 
 /// Converts the ledger's reference price, in uFTNS per 10^6 fuel, to a rate.
-#[must_use]
 pub const fn reference_rate(task_unit_price: u64) -> Uftns {
     Uftns(task_unit_price.saturating_mul(1_000))
 }
 
 /// Returns the rate that a host quotes. It rises by a quarter of `base` for each job per slot, to at most twice `base`.
-#[must_use]
 pub fn rate_under_load(base: Uftns, jobs: u32, slots: u32) -> Uftns {
     let surcharge = base.0.saturating_mul(jobs.into()).checked_div(u64::from(slots).saturating_mul(4));
     Uftns(base.0.saturating_add(surcharge.unwrap_or(0).min(base.0)))

@@ -31,7 +31,6 @@ pub struct Person {
 
 impl Person {
     /// Returns the member that has submitted the work through [`Self::node`], if that is not the node's own work.
-    #[must_use]
     pub fn submitter(&self) -> Option<NodeId> {
         self.token?.member()
     }
@@ -44,7 +43,6 @@ impl Person {
     }
 
     /// Returns `member` for the owner of that member's node, and otherwise `token@member`.
-    #[must_use]
     pub fn label(&self, member_name: impl Display) -> String {
         match self.token {
             Some(token) => format!("{token}@{member_name}"),

@@ -40,7 +40,6 @@ pub struct PlacementRequest {
 
 impl PlacementRequest {
     /// Returns the registry search for the agents that may match, whatever their state.
-    #[must_use]
     pub fn search(&self) -> Search {
         let query = Query { capabilities: self.capabilities, class: self.class, state: None, ..Query::default() };
         let hosts = self.hosts.as_ref().map(|hosts| hosts.difference(&self.excluded).copied().collect());
@@ -72,7 +71,6 @@ pub enum PlacementError {
 
 impl PlacementError {
     /// Names one of `agents` that is not active. It is a quarantined agent only if no other may come back by itself.
-    #[must_use]
     pub fn inactive(registry: &RegistryView, agents: &[Arc<Record>], now: MeshTimeUs) -> Option<Self> {
         let states = agents.iter().filter_map(|record| Some((record, registry.state(record.agent, now)?)));
         let inactive = states.filter(|(_, state)| *state != AgentState::Active);
@@ -81,7 +79,6 @@ impl PlacementError {
     }
 
     /// Returns whether waiting a few seconds may help.
-    #[must_use]
     pub const fn is_transient(&self) -> bool {
         match self {
             Self::NoAgent => true,
@@ -188,7 +185,6 @@ pub fn rank(mesh: MeshView<'_>, request: &PlacementRequest, sample: u64) -> Resu
 }
 
 /// Returns the agents that match the request, whatever their state.
-#[must_use]
 pub fn matching(registry: &RegistryView, request: &PlacementRequest, now: MeshTimeUs) -> Vec<Arc<Record>> {
     let mut agents = request.search().matches(registry, now);
     agents.retain(|record| {

@@ -102,19 +102,16 @@ pub struct UsageReport {
 
 impl JobLoad {
     /// Returns the load of one running job.
-    #[must_use]
     pub fn running(needs: Capacity) -> Self {
         Self { jobs: JobCounts { running: 1, ..JobCounts::default() }, reserved: needs }
     }
 
     /// Returns the load of one paused job.
-    #[must_use]
     pub fn paused(needs: Capacity) -> Self {
         Self { jobs: JobCounts { paused: 1, ..JobCounts::default() }, reserved: Capacity { cpus: 0, ..needs } }
     }
 
     /// Returns the load of jobs that have not started.
-    #[must_use]
     pub fn queued(queued: u32) -> Self {
         Self { jobs: JobCounts { queued, ..JobCounts::default() }, reserved: Capacity::default() }
     }
@@ -143,7 +140,6 @@ impl HostCondition {
         [Self::Frozen, Self::Draining, Self::Disabled, Self::DiskFull, Self::BackingOff, Self::NoNativeJobs];
 
     /// Returns the name in JSON and in the metrics.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Frozen => "frozen",
@@ -169,7 +165,6 @@ impl fmt::Display for HostCondition {
 impl UsageReport {
     /// Sums a node's jobs. `offer_left` is the part of the owner's offer that other nodes' jobs do not hold.
     /// The caller adds the measured use.
-    #[must_use]
     pub fn new(
         total: Capacity,
         offer_left: Capacity,
@@ -186,7 +181,6 @@ impl UsageReport {
     }
 
     /// Returns whether a peer's report is within the limits and agrees with itself.
-    #[must_use]
     pub fn is_plausible(&self) -> bool {
         let MachineUsage { total, free, load, .. } = self.machine;
         let of_people: JobLoad = self.people.iter().map(|(_, load)| *load).sum();

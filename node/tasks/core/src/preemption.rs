@@ -31,7 +31,6 @@ impl Bans {
     }
 
     /// Returns whether the part of a run is banned.
-    #[must_use]
     pub fn contains(&self, requester: NodeId, run: RunId, now: TimeMs) -> bool {
         self.expiries.get(&(requester, run.task, run.part)).is_some_and(|expiry| now < *expiry)
     }

@@ -33,7 +33,6 @@ impl RecentFailures {
     }
 
     /// Returns whether the agent should get work only if no other can take it.
-    #[must_use]
     pub fn is_last_resort(&self, agent: AgentId, now: TimeMs) -> bool {
         self.0.peek(&agent).is_some_and(|failed| now.since_ms(*failed) < PENALTY_MS)
     }

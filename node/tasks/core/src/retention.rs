@@ -93,7 +93,6 @@ pub struct ExpiryClock {
 
 impl ExpiryClock {
     /// Takes the submissions of all tasks. `now` is the wall-clock time.
-    #[must_use]
     pub fn new(submissions: impl Iterator<Item: Deref<Target = Submission>>, now: TimeMs) -> Self {
         // A time from a fast clock would otherwise protect all later tasks until it has passed.
         let recent = submissions.filter(|submission| submission.at <= now && now.since_ms(submission.at) <= RECENT_MS);
@@ -101,21 +100,18 @@ impl ExpiryClock {
     }
 
     /// Returns the current time, or one at which nothing is old if the task is known to be recent.
-    #[must_use]
     pub fn time_for(&self, submission: &Submission) -> TimeMs {
         if self.first_recent.is_some_and(|first| first <= submission.sequence) { TimeMs(0) } else { self.now }
     }
 }
 
 /// Returns whether a task must be kept. `now` is the wall-clock time.
-#[must_use]
 pub fn is_needed(record: &TaskRecord, now: TimeMs) -> bool {
     let has_files = || record.has_unread_outputs() || record.checkpoints().next().is_some();
     !record.is_settled() || is_recent(record, now) && has_files()
 }
 
 /// Returns whether a task has failed so recently that its user may retry it. `now` is the wall-clock time.
-#[must_use]
 pub fn is_recent_failure(record: &TaskRecord, now: TimeMs) -> bool {
     let has_failed = record.state() == TaskState::Failed || record.parts_failed() > 0 || record.is_blocked();
     (has_failed || record.checkpoints().next().is_some()) && is_recent(record, now)
@@ -127,7 +123,6 @@ fn is_recent(record: &TaskRecord, now: TimeMs) -> bool {
 
 impl Retained {
     /// Describes a task. `now` is the wall-clock time.
-    #[must_use]
     pub fn of(submission: &Submission, size: Size, record: &TaskRecord, now: TimeMs) -> Self {
         Self {
             id: submission.spec.id,
@@ -142,7 +137,6 @@ impl Retained {
 
 impl Size {
     /// Returns the size of one task.
-    #[must_use]
     pub fn of(spec: &TaskSpec) -> Self {
         Self { tasks: 1, parts: spec.parts.len(), bytes: Weight::memory_bytes(spec) }
     }
@@ -168,7 +162,6 @@ impl fmt::Display for Size {
 
 impl Retention {
     /// Returns whether to sweep before a `new` task is admitted. `now` is monotonic.
-    #[must_use]
     pub fn is_sweep_due(&self, token: Option<Hash>, new: Size, now: TimeMs) -> bool {
         let is_older_than = |age_ms| self.swept_at.is_none_or(|at| now.since_ms(at) >= age_ms);
         if self.check(token, new).is_err() {

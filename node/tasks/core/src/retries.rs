@@ -35,7 +35,6 @@ pub enum Penalty {
 
 impl Penalty {
     /// Returns the penalty after this node could not lock the money for an attempt.
-    #[must_use]
     pub const fn of_funding(code: FailureCode) -> Self {
         match (code, code.retry()) {
             (FailureCode::Internal | FailureCode::Frozen, _) | (_, Retry::Later) => Self::Transient,
@@ -119,7 +118,6 @@ impl Retries {
 
     /// Chooses a candidate like [`Scheduler::choose`], but avoids those on which the part has failed. An agent
     /// that has just failed other work gets the part only if it would otherwise wait.
-    #[must_use]
     pub fn choose(
         &self,
         scheduler: &Scheduler,
@@ -145,13 +143,11 @@ impl Retries {
     }
 
     /// Returns whether a part may run on a candidate.
-    #[must_use]
     pub fn allows(&self, part: u32, on: CandidateId) -> bool {
         !self.declined.contains(&on) && self.runs(part, on).unwrap_or(0) < RUNS_PER_CANDIDATE_MAX
     }
 
     /// Returns whether a part has only had transient failures on a candidate. The timeline omits such retries.
-    #[must_use]
     pub fn is_repeating(&self, part: u32, on: CandidateId) -> bool {
         self.runs(part, on) == Some(0)
     }
@@ -167,7 +163,6 @@ impl Retries {
     }
 
     /// Returns the reason for the latest failure.
-    #[must_use]
     pub const fn last(&self) -> Option<&Failure> {
         self.last.as_ref()
     }

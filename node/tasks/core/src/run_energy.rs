@@ -18,7 +18,6 @@ pub struct RunBounds {
 
 impl RunBounds {
     /// Returns the bounds for a run of a task that was submitted `age_ms` ago.
-    #[must_use]
     pub const fn at_age(age_ms: u64) -> Self {
         let wall_ms = age_ms.saturating_add(CLOCK_STEP_MS);
         Self { wall_us: wall_ms.saturating_mul(1_000), energy_mj: wall_ms.saturating_mul(POWER_W_MAX) }
@@ -52,7 +51,6 @@ impl RunEnergy {
 
     /// Returns the energy until `now` in millijoules, or `None` if the run was never seen. An unfinished run is assumed
     /// to draw `power_mw` until its host fell silent.
-    #[must_use]
     pub fn energy_mj(self, power_mw: u64, now: TimeMs) -> Option<u64> {
         match self {
             Self::NotStarted => None,

@@ -285,13 +285,11 @@ pub enum SpecError {
 
 impl TaskOptions {
     /// Returns whether the task is a [group](crate::group).
-    #[must_use]
     pub const fn is_group(&self) -> bool {
         self.all || self.together
     }
 
     /// Returns whether the task may run on `host`.
-    #[must_use]
     pub fn allows(&self, host: NodeId) -> bool {
         self.excluded_host != Some(host) && (self.hosts.is_empty() || self.hosts.contains(&host))
     }
@@ -311,7 +309,6 @@ impl TaskSpec {
     }
 
     /// Returns whether the task is native or has several parts, and no agent waits for it.
-    #[must_use]
     pub const fn is_batch(&self) -> bool {
         let has_several_parts = self.parts.len() > 1 || self.options.is_group();
         self.options.callers.is_empty() && (matches!(self.program, Program::Native(_)) || has_several_parts)
@@ -319,14 +316,12 @@ impl TaskSpec {
 
     /// Returns whether the task waits for the hosts of a private mesh without limit. All tasks do, except calls whose
     /// caller expects an answer soon.
-    #[must_use]
     pub const fn is_patient(&self) -> bool {
         let options = &self.options;
         self.is_batch() || options.callers.is_empty() && !options.fail_if_frozen && !options.at_most_once
     }
 
     /// Returns whether the task waits until its timeout for an agent that is known but absent, in any kind of mesh.
-    #[must_use]
     pub const fn awaits_agent(&self) -> bool {
         let options = &self.options;
         let may_wait = options.timeout_ms.is_some() && options.callers.is_empty() && !options.fail_if_frozen;
@@ -346,7 +341,6 @@ impl TaskSpec {
     }
 
     /// Returns how many parts must succeed.
-    #[must_use]
     pub fn minimum(&self) -> u32 {
         self.options.minimum.unwrap_or(Minimum::ALL).of(u32::try_from(self.parts.len()).unwrap_or(u32::MAX))
     }
@@ -400,9 +394,6 @@ impl TaskSpec {
     }
 
     /// Checks everything that can be checked without reading the task's files.
-    ///
-    /// # Errors
-    /// Returns the first [`SpecError`] found.
     pub fn check(&self) -> Result<(), SpecError> {
         if !(1..=PARTS_MAX).contains(&self.parts.len()) {
             return Err(SpecError::Parts(self.parts.len()));
@@ -431,9 +422,6 @@ impl TaskSpec {
     }
 
     /// Checks the job of each part, as it would be with these secrets.
-    ///
-    /// # Errors
-    /// Returns the first [`SpecError`] found.
     pub fn check_parts(&self, secrets: &Secrets) -> Result<(), SpecError> {
         let salted = secrets.clone().salted(Hash::ZERO);
         let mut program = self.program.clone();
@@ -477,25 +465,21 @@ impl TaskSpec {
 
 impl Program {
     /// Returns what each part asks for, if the program is native.
-    #[must_use]
     pub const fn resources(&self) -> Option<ResourceRequest> {
         if let Self::Native(program) = self { Some(program.resources) } else { None }
     }
 
     /// Returns the tunnels that the parts need.
-    #[must_use]
     pub fn connectivity(&self) -> Connectivity {
         if let Self::Native(program) = self { program.connectivity } else { Connectivity::default() }
     }
 
     /// Returns which files each part returns.
-    #[must_use]
     pub const fn outputs(&self) -> Outputs {
         if let Self::Native(program) = self { program.outputs } else { Outputs::OutDir }
     }
 
     /// Returns the mounts that all parts share.
-    #[must_use]
     pub fn mounts(&self) -> &[Mount] {
         match self {
             Self::Wasm(program) => &program.mounts,
@@ -513,7 +497,6 @@ impl Program {
     }
 
     /// Returns the directory of layers, if the program runs in a container image.
-    #[must_use]
     pub fn layers(&self) -> Option<BlobRef> {
         let Self::Native(program) = self else { return None };
         program.environment.as_ref().and_then(Environment::layers)
@@ -525,7 +508,6 @@ impl Program {
     }
 
     /// Returns whether it is safe to hedge a part and to cache its result.
-    #[must_use]
     pub const fn is_idempotent(&self) -> bool {
         match self {
             Self::Wasm(_) => true,
@@ -537,14 +519,12 @@ impl Program {
 
 impl NativeProgram {
     /// Returns what a host must have in order to run the parts.
-    #[must_use]
     pub fn requirements(&self) -> Requirements {
         let part = PartSpec { name: String::new(), stdin: BlobRef::of(b""), args: Vec::new(), mounts: Vec::new() };
         self.job(&part).requirements()
     }
 
     /// Returns the job that runs this program on one part.
-    #[must_use]
     pub fn job(&self, part: &PartSpec) -> NativeJob {
         NativeJob {
             args: [self.args.as_slice(), &part.args].concat(),
@@ -565,7 +545,6 @@ impl NativeProgram {
 
 impl WasmProgram {
     /// Returns the job that runs this program on one part.
-    #[must_use]
     pub fn job(&self, part: &PartSpec) -> Job {
         Job {
             engine: ENGINE_VERSION,
@@ -592,7 +571,6 @@ impl AgentQuery {
     }
 
     /// Returns whether an agent has the query's name and skill. The owner is not compared.
-    #[must_use]
     pub fn matches(&self, name: AgentName, skill: Skill) -> bool {
         self.name.is_none_or(|wanted| wanted == name) && self.skill.is_none_or(|wanted| wanted == skill)
     }

@@ -51,7 +51,6 @@ pub struct EventParser {
 
 impl EventParser {
     /// Creates a parser that holds at most `bytes_max` bytes of an incomplete event.
-    #[must_use]
     pub const fn new(bytes_max: usize) -> Self {
         Self { bytes_max, line: Vec::new(), name: Vec::new(), data: Vec::new(), is_after_cr: false, has_failed: false }
     }
@@ -71,14 +70,12 @@ impl EventParser {
 
     /// Returns the events that would be complete if a blank line came next. The standard discards them at the end of a
     /// stream, but some servers omit the last blank line.
-    #[must_use]
     pub fn unterminated(&self) -> Vec<Event> {
         let mut rest = self.clone();
         [rest.end_line(), rest.end_event()].into_iter().flatten().collect()
     }
 
     /// Returns the size of the incomplete event, in bytes.
-    #[must_use]
     pub const fn pending_bytes(&self) -> usize {
         self.line.len().saturating_add(self.name.len()).saturating_add(self.data.len())
     }

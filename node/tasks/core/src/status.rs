@@ -282,7 +282,6 @@ pub enum Stage {
 
 impl TaskState {
     /// Returns whether the task is neither queued nor running.
-    #[must_use]
     pub const fn has_ended(self) -> bool {
         !matches!(self, Self::Queued | Self::Running)
     }
@@ -290,13 +289,11 @@ impl TaskState {
 
 impl PartStatus {
     /// Returns whether the part has neither ended nor a run in progress.
-    #[must_use]
     pub const fn is_waiting(self) -> bool {
         matches!(self, Self::Queued | Self::Unfinished)
     }
 
     /// Returns whether a part with this status can change only through a retry.
-    #[must_use]
     pub const fn has_ended(self) -> bool {
         matches!(self, Self::Done | Self::Failed | Self::Stopped | Self::Unfinished)
     }
@@ -304,13 +301,11 @@ impl PartStatus {
 
 impl TaskProgress {
     /// Returns the number of parts with a status.
-    #[must_use]
     pub fn count(&self, status: PartStatus) -> u32 {
         self.parts.get(&status).copied().unwrap_or(0)
     }
 
     /// Returns the number of parts that are done or have failed.
-    #[must_use]
     pub fn finished(&self) -> u32 {
         self.count(PartStatus::Done).saturating_add(self.count(PartStatus::Failed))
     }
@@ -318,14 +313,12 @@ impl TaskProgress {
 
 impl TaskStatus {
     /// Returns the state for a person, to whom "done" would mean that the required parts have succeeded.
-    #[must_use]
     pub fn outcome(&self) -> TaskState {
         let has_failed = self.group.map_or(self.parts_failed > 0, |group| !group.is_met());
         if self.state == TaskState::Done && has_failed { TaskState::Failed } else { self.state }
     }
 
     /// Returns a status without parts, a bill or an outcome.
-    #[must_use]
     pub fn without_parts(id: Hash, state: TaskState, created: TimeMs, payer: AccountId) -> Self {
         Self {
             id,
@@ -363,7 +356,6 @@ impl TaskStatus {
 impl Bill {
     /// Returns by how much the emissions and the credits so far exceed the baseline, in micrograms of CO2e. The task
     /// earns no further credits until it has saved this much.
-    #[must_use]
     pub const fn deficit_ug(&self) -> u64 {
         self.carbon_ug.saturating_add(self.credits_ug).saturating_sub(self.baseline_ug)
     }

@@ -32,7 +32,6 @@ pub struct Standing {
 
 impl Standing {
     /// Returns whether the host is bonded, or has passed this requester's probation.
-    #[must_use]
     pub fn is_established(&self) -> bool {
         self.bond >= BOND_MIN || self.trust.has_passed_probation()
     }
@@ -42,7 +41,6 @@ impl Standing {
 ///
 /// The places go in turn to known-good hosts, to bonded hosts and, with [`Prefer::Green`], to the cleanest attested
 /// hosts. Four places are kept for newcomers. Other hosts get the places that remain, and further agents of the same hosts come last.
-#[must_use]
 pub fn shortlist(ranked: &[Standing], prefer: Prefer) -> Vec<usize> {
     let mut seen = BTreeSet::new();
     let (mut hosts, further): (Vec<_>, Vec<_>) = ranked.iter().enumerate().partition(|(_, it)| seen.insert(it.host));
@@ -64,7 +62,6 @@ pub fn shortlist(ranked: &[Standing], prefer: Prefer) -> Vec<usize> {
 /// Each seller is an account's `(price, stake)`, where the stake is its bond plus the cost of registering its node.
 /// Splitting a stake among many accounts gains nothing, and sellers with less than half of the stake cannot move the
 /// median outside the range of the others' prices.
-#[must_use]
 pub fn median_price(mut sellers: Vec<(Uftns, Uftns)>) -> Option<Uftns> {
     sellers.sort_unstable();
     // The sellers count equally where nothing is at stake, as in a private mesh.

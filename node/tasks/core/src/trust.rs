@@ -35,7 +35,6 @@ pub struct Trust {
 impl Trust {
     /// Returns the probability of running a part again, in ppm. `price` and `fuel` come from the receipt, and `bond` is
     /// what the host loses if the receipt is proven false.
-    #[must_use]
     pub fn check_ppm(&self, verify: Verify, price: Uftns, fuel: u64, bond: Uftns) -> u64 {
         match verify {
             Verify::Never => return 0,
@@ -54,7 +53,6 @@ impl Trust {
     }
 
     /// Returns whether enough results have matched for sampling to start.
-    #[must_use]
     pub const fn has_passed_probation(&self) -> bool {
         self.matches >= PROBATION_PARTS
     }
@@ -71,7 +69,6 @@ impl Trust {
     }
 
     /// Returns whether the host gets no work at `now`.
-    #[must_use]
     pub fn is_banned(&self, now: TimeMs) -> bool {
         self.lied.is_some_and(|at| now.since_ms(at) < BAN_MS)
     }

@@ -90,7 +90,6 @@ impl UploadQuota {
         self.last_limit_bytes
     }
 
-    #[must_use]
     pub const fn is_unused(&self) -> bool {
         self.used_bytes == 0
     }

@@ -41,16 +41,12 @@ pub enum DataDirError {
 
 impl JobView {
     /// Returns whether confined jobs find a file, or a directory with content, at an absolute path.
-    #[must_use]
     pub fn finds(&self, path: &Path) -> bool {
         let has_content = |real: PathBuf| real.is_file() || fs::read_dir(real).is_ok_and(|mut it| it.next().is_some());
         view::resolve(Confinement::Landlock, &self.access, path).is_some_and(has_content)
     }
 
     /// Checks that jobs may and can read the canonical directory `dir`. `key_dirs` are further private directories.
-    ///
-    /// # Errors
-    /// Returns the first obstacle found.
     pub fn check_data_set(&self, dir: &Path, key_dirs: &[PathBuf]) -> Result<(), DataDirError> {
         let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
         let private = self.access.private.iter().map(|dir| dir.to_path_buf()).filter(|dir| Some(dir) != home.as_ref());

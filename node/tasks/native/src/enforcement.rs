@@ -44,7 +44,6 @@ impl Confinement {
 
 impl Enforcement {
     /// Describes the ways in which a hostile job can exceed its limits here.
-    #[must_use]
     pub fn gaps(&self) -> Vec<&'static str> {
         let mut gaps = Vec::new();
         match self.confinement {

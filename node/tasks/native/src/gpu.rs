@@ -49,7 +49,6 @@ impl GpuSet {
     }
 
     /// Returns the GPUs in the order of their indices.
-    #[must_use]
     pub fn cards(&self) -> &[Gpu] {
         &self.0
     }
@@ -81,7 +80,6 @@ impl GpuSet {
     }
 
     /// Returns the variables that select these GPUs. An unconfined job has nothing else to go by.
-    #[must_use]
     pub fn variables(&self) -> BTreeMap<String, String> {
         let names = [(GpuVendor::Nvidia, "CUDA_VISIBLE_DEVICES"), (GpuVendor::Amd, "ROCR_VISIBLE_DEVICES")];
         let variable = |(vendor, name): (GpuVendor, &str)| {

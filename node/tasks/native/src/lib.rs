@@ -69,15 +69,11 @@ pub const HELPER_ARGUMENT: &str = "native-helper";
 pub const DELEGATED_VARIABLE: &str = "MESH30K_CGROUP_DELEGATED";
 
 /// Returns the command line that starts this binary as a helper, even after an update has replaced its file.
-///
-/// # Errors
-/// Fails if the system does not know the binary's path.
 pub fn own_helper() -> std::io::Result<Vec<std::ffi::OsString>> {
     Ok(vec![mesh30k_platform::process::own_executable()?.into(), HELPER_ARGUMENT.into()])
 }
 
 /// Returns whether AppArmor denies user namespaces to programs without a profile, as it does on Ubuntu 24.04.
-#[must_use]
 pub fn is_restricted_by_apparmor() -> bool {
     std::fs::read("/proc/sys/kernel/apparmor_restrict_unprivileged_userns").is_ok_and(|value| value.starts_with(b"1"))
 }

@@ -19,7 +19,6 @@ pub struct FileQueries(pub(crate) mpsc::Receiver<(FileQuery, Responder)>);
 
 impl LiveFiles {
     /// Returns both ends.
-    #[must_use]
     pub fn channel() -> (Self, FileQueries) {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
         (Self(sender), FileQueries(receiver))

@@ -78,7 +78,6 @@ impl Logs {
     }
 
     /// Returns the ends of the streams of a stopped part. It performs no I/O.
-    #[must_use]
     pub fn saved_tails(&self) -> Option<Tails> {
         if let Source::Stopped(tails) = &*self.0.borrow() { Some(tails.clone()) } else { None }
     }

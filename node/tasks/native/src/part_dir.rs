@@ -82,9 +82,6 @@ pub(crate) fn grant_access(path: &Path) -> io::Result<()> {
 }
 
 /// Removes `path` if it exists, even if a job has left unreadable or very deep directories in it.
-///
-/// # Errors
-/// An entry cannot be removed.
 pub fn remove_tree(path: &Path) -> io::Result<()> {
     for _ in 1..REMOVAL_ATTEMPTS {
         match try_remove_tree(path) {

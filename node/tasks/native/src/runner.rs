@@ -194,17 +194,11 @@ impl Machine {
 
 impl Runner {
     /// Creates a runner, and removes in the background what an earlier one left. It probes the machine on first use.
-    ///
-    /// # Errors
-    /// Fails if the directory cannot be created or listed.
     pub fn new(settings: RunnerSettings) -> io::Result<Self> {
         Self::with_candidates(settings, &[Confinement::Bubblewrap, Confinement::Landlock])
     }
 
     /// Like [`Self::new`], but tries only the given kinds of confinement, in this order.
-    ///
-    /// # Errors
-    /// As for [`Self::new`].
     pub fn with_candidates(settings: RunnerSettings, candidates: &[Confinement]) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(settings.dir.join("parts"))?;
         let parts_dir = settings.dir.join("parts").canonicalize()?;
@@ -257,7 +251,6 @@ impl Runner {
     }
 
     /// Returns the GPUs of this machine.
-    #[must_use]
     pub fn gpus(&self) -> &GpuSet {
         &self.0.gpus
     }
@@ -419,9 +412,6 @@ impl Runner {
     }
 
     /// Creates the directory for the snapshots of one run.
-    ///
-    /// # Errors
-    /// Fails if the disk does.
     pub fn create_staging(&self) -> io::Result<Staging> {
         Staging::create(self.unused_path())
     }

@@ -55,7 +55,6 @@ pub struct Staging(PathBuf);
 
 impl Snapshot {
     /// Returns the numbers of its copies.
-    #[must_use]
     pub fn copies(&self) -> BTreeSet<u64> {
         let copy =
             |entry: &SnapshotEntry| if let SnapshotEntry::File { copy, .. } = entry { Some(*copy) } else { None };
@@ -69,21 +68,16 @@ impl Staging {
         Ok(Self(path))
     }
 
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
     }
 
     /// Returns the path of a copy. The file never changes.
-    #[must_use]
     pub fn copy(&self, number: u64) -> PathBuf {
         copy_path(&self.0, number)
     }
 
     /// Removes the copies that neither `snapshot` nor a later one needs.
-    ///
-    /// # Errors
-    /// Fails if the disk does.
     pub fn prune(&self, snapshot: &Snapshot) -> io::Result<()> {
         let needed = snapshot.copies();
         for entry in fs::read_dir(&self.0)? {

@@ -48,7 +48,6 @@ pub struct Energy {
 impl Energy {
     /// Returns a run's share of the machine's energy, in proportion to its CPU time. Uses the model if the counters
     /// were unreadable or did not move, or if the run was too short.
-    #[must_use]
     pub fn of_run(usage: &Usage, machine: Option<MachineUsage>, processor: &Processor) -> Self {
         match machine {
             Some(MachineUsage { energy_uj, busy_us }) if energy_uj > 0 && usage.cpu_us >= MEASURED_CPU_US_MIN => {
@@ -61,7 +60,6 @@ impl Energy {
 
     /// Guesses the energy of work whose CPU time is unknown, from the typical power of its class: one server core (A,
     /// B, C), a GPU (D), a Raspberry Pi 4 under load (E), or a laptop in use (F).
-    #[must_use]
     pub fn of_class(class: AgentClass, wall_us: u64) -> Self {
         let power_mw = match class {
             AgentClass::A => 5_000,
@@ -77,7 +75,6 @@ impl Energy {
     /// Estimates the energy of a language model's tokens. A model of unknown size counts as the ledger assumes.
     ///
     /// Each token has a whole number of millijoules, so the sum does not depend on how calls are divided among receipts.
-    #[must_use]
     pub fn of_tokens(tokens: u64, parameters: Option<u64>) -> Self {
         let token_mj = match parameters {
             Some(parameters @ 1..) => scaled(parameters, MJ_PER_TOKEN_AND_BILLION, 1_000_000_000).min(MJ_PER_TOKEN_MAX),

@@ -56,7 +56,6 @@ impl StartGate {
     }
 
     /// Keeps the run from ever starting. Returns `false` if it has started.
-    #[must_use]
     pub fn withdraw(&self) -> bool {
         let mut stage = self.stage.lock();
         if *stage == Stage::Queued {
@@ -66,7 +65,6 @@ impl StartGate {
     }
 
     /// Returns whether the run has started.
-    #[must_use]
     pub fn has_started(&self) -> bool {
         *self.stage.lock() == Stage::Started
     }
@@ -87,13 +85,11 @@ impl StartGate {
     }
 
     /// Makes the run wait for a start time once it is prepared. It has its resources then, so it counts as started.
-    #[must_use]
     pub fn hold(&self) -> &watch::Sender<Progress> {
         self.progress.get_or_init(watch::Sender::default)
     }
 
     /// Returns the progress of a held run, or `None` if the run is not held.
-    #[must_use]
     pub fn progress(&self) -> Option<&watch::Sender<Progress>> {
         self.progress.get()
     }
@@ -103,7 +99,6 @@ impl StartGate {
         self.frozen.send_if_modified(|current| std::mem::replace(current, is_frozen) != is_frozen);
     }
 
-    #[must_use]
     pub fn is_frozen(&self) -> bool {
         *self.frozen.borrow()
     }
@@ -127,7 +122,6 @@ impl StartGate {
     }
 
     /// Returns whether the run is frozen, or has given up its cores.
-    #[must_use]
     pub fn is_paused(&self) -> bool {
         self.is_frozen() || self.is_parked.load(Ordering::Relaxed)
     }

@@ -33,13 +33,11 @@ impl Reading {
 
 impl FuelMeter {
     /// Creates a meter that grants `granted` fuel.
-    #[must_use]
     pub fn new(granted: u64) -> Self {
         Self(watch::Sender::new(Reading { granted, used: 0, is_waiting: false }))
     }
 
     /// Creates a meter that never pauses. The job's fuel limit still applies.
-    #[must_use]
     pub fn unlimited() -> Self {
         Self::new(u64::MAX)
     }
@@ -50,13 +48,11 @@ impl FuelMeter {
     }
 
     /// Returns the fuel used so far. It is exact while the program is paused and after it has ended.
-    #[must_use]
     pub fn used(&self) -> u64 {
         self.0.borrow().used
     }
 
     /// Returns whether the program waits for a grant of at least [`Self::used`].
-    #[must_use]
     pub fn is_paused(&self) -> bool {
         self.0.borrow().is_paused()
     }

@@ -12,7 +12,6 @@ use crate::error::{SandboxError, printable};
 use crate::process::{Process, violation};
 
 /// Returns the maximum size of the output archive of a job with these limits, in bytes.
-#[must_use]
 pub const fn archive_bytes_max(limits: &Limits) -> u64 {
     limits.output_bytes.saturating_add(4 + INDEX_BYTES_MAX as u64)
 }

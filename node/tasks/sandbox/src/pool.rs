@@ -39,38 +39,32 @@ pub struct Reserved {
 
 impl Pool {
     /// Creates a pool, of which foreign runs may use the part `offered`. At most `waiting_max` runs wait.
-    #[must_use]
     pub fn new(machine: Capacity, offered: Capacity, waiting_max: usize) -> Arc<Self> {
         let state = State { queue: Queue::new(machine, offered, waiting_max), waiters: BTreeMap::new() };
         Arc::new(Self { state: Mutex::new(state), offer_changed: Notify::new(), created: Instant::now() })
     }
 
     /// Returns the current load.
-    #[must_use]
     pub fn demand(&self) -> Demand {
         self.state().queue.demand()
     }
 
     /// Returns what all foreign runs, or all runs, may hold together now.
-    #[must_use]
     pub fn capacity(&self, is_foreign: bool) -> Capacity {
         self.state().queue.capacity(is_foreign)
     }
 
     /// See [`Queue::slots_and_load`].
-    #[must_use]
     pub fn slots_and_load(&self, needs: Capacity, gpu_share_bytes: Option<u64>, is_foreign: bool) -> (u32, u32) {
         self.state().queue.slots_and_load(needs, gpu_share_bytes, is_foreign)
     }
 
     /// Returns what each person holds here.
-    #[must_use]
     pub fn holdings(&self) -> Vec<Holding> {
         self.state().queue.holdings(self.now_ms())
     }
 
     /// Returns how often to call [`Self::set_elsewhere`], or `None` while that is of no use.
-    #[must_use]
     pub fn holdings_interval_ms(&self) -> Option<u64> {
         self.state().queue.holdings_interval_ms()
     }
@@ -81,13 +75,11 @@ impl Pool {
     }
 
     /// Returns the state of each GPU.
-    #[must_use]
     pub fn gpus(&self) -> Vec<GpuState> {
         self.state().queue.gpus()
     }
 
     /// Returns how often to call [`Self::set_gpu_memory`] now.
-    #[must_use]
     pub fn gpu_memory_interval_ms(&self) -> u64 {
         self.state().queue.gpu_memory_interval_ms()
     }
@@ -183,7 +175,6 @@ impl Pool {
 
 impl Reserved {
     /// Returns the ticket with which a run takes over.
-    #[must_use]
     pub const fn ticket(&self) -> Ticket {
         self.grant.ticket
     }
@@ -207,13 +198,11 @@ impl Place for Reserved {
 
 impl Grant {
     /// Returns the indices of its GPUs.
-    #[must_use]
     pub fn gpus(&self) -> Vec<usize> {
         self.pool.state().queue.gpus_of(self.ticket)
     }
 
     /// Returns whether the model that holds this grant should give way to a waiter.
-    #[must_use]
     pub fn is_awaited(&self) -> bool {
         self.pool.state().queue.is_awaited(self.ticket)
     }

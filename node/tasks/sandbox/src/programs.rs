@@ -8,13 +8,11 @@ pub const TOOLBOX: &[u8] = include_bytes!("../programs/toolbox.wasm");
 pub const BUILT_IN: [(&str, &[u8]); 2] = [("toolbox", TOOLBOX), ("colstats", COLSTATS)];
 
 /// Returns the name and the module of the program that `text` names as `builtin:NAME`.
-#[must_use]
 pub fn built_in(text: &str) -> Option<(&'static str, &'static [u8])> {
     BUILT_IN.into_iter().find(|(name, _)| text.strip_prefix("builtin:") == Some(name))
 }
 
 /// Returns whether a program that a user gives as `text` can only be a local file, and not the name of anything else.
-#[must_use]
 pub fn is_path(text: &str) -> bool {
     text.contains('/') || text.ends_with(".wasm")
 }

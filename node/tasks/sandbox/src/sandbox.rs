@@ -92,37 +92,31 @@ impl Sandbox {
     }
 
     /// Describes how this system confines the workers, in addition to WebAssembly's own isolation.
-    #[must_use]
     pub fn confinement(&self) -> &'static str {
         crate::worker::confinement()
     }
 
     /// Returns whether a run of this module can start without compiling.
-    #[must_use]
     pub fn is_compiled(&self, module: &Hash) -> bool {
         self.compiler.cache().contains(module)
     }
 
     /// Returns the current load of the node's own jobs.
-    #[must_use]
     pub fn load(&self) -> Load {
         self.load_of(&self.own, false)
     }
 
     /// Returns the slots for foreign jobs, and the load of the pool that they share with native jobs.
-    #[must_use]
     pub fn foreign_load(&self) -> Load {
         self.load_of(&self.shared, true)
     }
 
     /// Returns the pool that foreign jobs share with native jobs.
-    #[must_use]
     pub const fn pool(&self) -> &Arc<Pool> {
         &self.shared
     }
 
     /// Returns where a job waits, and what it holds. A job that wants more memory than its pool has gets all of it.
-    #[must_use]
     pub fn pool_and_needs(&self, wanted_bytes: u64, is_foreign: bool) -> (&Arc<Pool>, Capacity) {
         let pool = if is_foreign { &self.shared } else { &self.own };
         let memory_bytes = wanted_bytes.min(pool.capacity(is_foreign).memory_bytes);
@@ -148,9 +142,6 @@ impl Sandbox {
     /// Runs a job and writes its output archive to `run.output`. Dropping the future kills the worker.
     ///
     /// A paused run has no timeout. The caller decides how long it may wait for fuel.
-    ///
-    /// # Errors
-    /// Returns a [`SandboxError`] if the job has no result.
     pub async fn run(&self, run: Run) -> Result<Execution, SandboxError> {
         run.job.check().map_err(|error| match error {
             JobError::Engine(_) => SandboxError::Stopped(error.to_string()),

@@ -82,14 +82,12 @@ pub(super) struct Attachment {
 
 impl Origin {
     /// Returns the origin of a job from `caller`, or from the owner if there is no caller.
-    #[must_use]
     pub fn of(caller: Option<AccountId>) -> Self {
         caller.map_or(Self::Owner, Self::Account)
     }
 }
 
 /// Truncates untrusted text to one log line and replaces control characters with spaces.
-#[must_use]
 pub fn one_line(text: &str) -> String {
     plain_line(&format!("{text:.LINE_CHARS_MAX$}"))
 }

@@ -27,7 +27,6 @@ pub fn check_delegate(agent: &AttachedRow, account: &AccountId) -> Result<(), Fa
 
 impl Attached {
     /// Returns the agents that this node's tokens, logins and agents may not call.
-    #[must_use]
     pub fn closed_to_delegates(&self) -> Vec<AgentId> {
         let closed = self.rows().into_iter().filter(|row| check_delegate(row, &row.owner).is_err());
         closed.map(|row| row.agent).collect()

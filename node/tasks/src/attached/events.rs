@@ -24,7 +24,6 @@ use super::subscriptions::EventPoll;
 use super::{Attached, PreparedContext};
 
 /// Returns the id of the session that a process with this token calls `name`.
-#[must_use]
 pub fn session_id(token: &str, name: &str) -> SessionId {
     SessionId { token: id_of(token), name: Hash::of(name.as_bytes()) }
 }

@@ -101,7 +101,6 @@ impl Attached {
     }
 
     /// Returns whether the agent's allowlist accepts `caller`. Returns `false` if the agent is not attached.
-    #[must_use]
     pub fn allows(&self, agent: AgentId, caller: &AccountId) -> bool {
         self.with(agent, |it| it.registration.declared.allow.allows(&self.0.owner, caller)).unwrap_or(false)
     }
@@ -174,7 +173,6 @@ impl Attached {
     }
 
     /// Returns the tools of an agent. The list is empty unless the agent is an MCP server.
-    #[must_use]
     pub fn tools(&self, agent: AgentId) -> Vec<Tool> {
         self.with(agent, |it| it.registration.declared.tools.clone()).unwrap_or_default()
     }
@@ -261,7 +259,6 @@ impl Attached {
     }
 
     /// Returns the questions that wait for this node's human agents, oldest first.
-    #[must_use]
     pub fn reviews(&self) -> Vec<ReviewRow> {
         let mut rows: Vec<ReviewRow> =
             self.agents().values().filter(|it| it.is_person()).flat_map(|it| it.reviews(self.0.owner)).collect();
@@ -270,7 +267,6 @@ impl Attached {
     }
 
     /// Completes a human agent's job on the owner's behalf. Returns `false` if the job has already ended.
-    #[must_use]
     pub fn answer_review(&self, id: LeaseId, answer: Result<Vec<u8>, WorkError>) -> bool {
         let now_us = monotonic_us();
         let mut agents = self.agents();
@@ -297,7 +293,6 @@ impl Attached {
     }
 
     /// Returns the shared contexts of the agents.
-    #[must_use]
     pub fn contexts(&self) -> &Contexts {
         &self.0.contexts
     }
@@ -345,24 +340,20 @@ impl Attached {
     }
 
     /// Returns the agent that `token` authenticates, or the first agent of its group.
-    #[must_use]
     pub fn agent_of(&self, token: &str) -> Option<AgentId> {
         self.with_token(id_of(token), |it| it.registration.agent)
     }
 
     /// Returns the status of an attached agent.
-    #[must_use]
     pub fn row(&self, agent: AgentId) -> Option<AttachedRow> {
         self.with(agent, |it| it.row(monotonic_us(), self.0.owner, self.contexts()))
     }
 
-    #[must_use]
     pub fn rows(&self) -> Vec<AttachedRow> {
         self.agents().values().map(|it| it.row(monotonic_us(), self.0.owner, self.contexts())).collect()
     }
 
     /// Returns the status of the agents that take tasks and questions.
-    #[must_use]
     pub fn callable_rows(&self) -> Vec<AttachedRow> {
         let is_callable = |it: &&Attachment| it.registration.declared.takes_calls();
         self.agents()
@@ -373,13 +364,11 @@ impl Attached {
     }
 
     /// Returns the most recent lines of an agent's log.
-    #[must_use]
     pub fn log(&self, agent: AgentId) -> Vec<LogRow> {
         self.with(agent, |it| it.log.iter().cloned().collect()).unwrap_or_default()
     }
 
     /// Returns the log that was saved when an agent was detached.
-    #[must_use]
     pub fn saved_log(&self, agent: AgentId) -> Vec<LogRow> {
         self.0.checkpoints.content(agent).map(|content| content.log.clone()).unwrap_or_default()
     }

@@ -10,7 +10,6 @@ use super::handle::Attached;
 
 impl Attached {
     /// Returns an agent's model as last reported. Without a declared model, it has the agent's name.
-    #[must_use]
     pub fn model(&self, agent: AgentId) -> Option<ModelInfo> {
         self.with(agent, |it| {
             let declared = &it.registration.declared;
@@ -26,7 +25,6 @@ impl Attached {
     }
 
     /// Returns the number of parameters of an agent's model, if it is known.
-    #[must_use]
     pub fn parameters(&self, agent: AgentId) -> Option<u64> {
         self.model(agent)?.parameters
     }

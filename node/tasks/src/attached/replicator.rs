@@ -117,7 +117,6 @@ impl Replicator {
     }
 
     /// Returns whether an attached agent has a checkpoint. One without a skill only acts on events, and has no state.
-    #[must_use]
     pub fn has_checkpoint(agent: &AgentRecord) -> bool {
         Skill::of(agent.capabilities).is_some()
     }

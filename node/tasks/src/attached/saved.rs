@@ -52,7 +52,6 @@ struct Shared {
 
 impl SavedAgents {
     /// Starts the saved agents in `data_dir`, and keeps them running until `stop` is cancelled.
-    #[must_use]
     pub fn start(data_dir: &Path, api: SocketAddr, stop: &CancellationToken) -> Self {
         let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
         let saved = Self(Arc::new(Shared { data_dir, api, rows: Mutex::default(), stop: stop.clone() }));
@@ -62,16 +61,12 @@ impl SavedAgents {
     }
 
     /// Returns the saved agents, sorted by name.
-    #[must_use]
     pub fn rows(&self) -> Vec<SavedRow> {
         let rows: Vec<SavedRow> = self.0.rows.lock().values().cloned().collect();
         rows.into_iter().filter(|row| row.file.is_file()).collect()
     }
 
     /// Deletes an agent's definition, which stops its process. Returns `false` if the agent was not saved.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be deleted.
     pub fn remove(&self, name: AgentName) -> io::Result<bool> {
         match mesh30k_files::remove(&definition_file(&self.0.data_dir, name)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),

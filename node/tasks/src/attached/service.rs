@@ -108,9 +108,6 @@ pub struct AttachService {
 
 impl AttachService {
     /// Loads the agents that were attached when the node last ran. `folder` is directly in the data directory.
-    ///
-    /// # Errors
-    /// Returns [`FileError`] if the registration file cannot be read.
     pub fn open(
         folder: &Path,
         me: NodeId,
@@ -138,7 +135,6 @@ impl AttachService {
         })
     }
 
-    #[must_use]
     pub const fn attached(&self) -> &Attached {
         &self.attached
     }
@@ -230,17 +226,11 @@ impl AttachService {
     }
 
     /// Detaches an agent. Its token becomes invalid and its work moves to other agents.
-    ///
-    /// # Errors
-    /// Returns [`FileError`] if the registration file cannot be written.
     pub async fn detach(&self, name: AgentName) -> Result<(), FileError> {
         self.detach_where(|registration| registration.declared.name == name).await
     }
 
     /// Detaches every agent that `token` authenticates.
-    ///
-    /// # Errors
-    /// Returns [`FileError`] if the registration file cannot be written.
     pub async fn detach_token(&self, token: &str) -> Result<(), FileError> {
         let token = tokens::id_of(token);
         self.detach_where(|registration| registration.token == token).await
@@ -258,9 +248,6 @@ impl AttachService {
     }
 
     /// Detaches an agent and deletes its saved state, log and context. Returns `false` if the name is unknown.
-    ///
-    /// # Errors
-    /// Returns [`FileError`] if a file cannot be written.
     pub async fn forget(&self, name: AgentName) -> Result<bool, FileError> {
         let one_at_a_time = self.registrar.lock().await;
         let agents = self.agents_called(name);

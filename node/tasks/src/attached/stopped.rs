@@ -11,9 +11,6 @@ use super::service::FILE;
 
 /// Returns the agents in `folder` whose token is held by a program outside the node. A saved agent is not among them,
 /// because the node starts its program, which then gets a new token. `folder` is directly in the data directory.
-///
-/// # Errors
-/// Returns [`FileError`] if the registration file cannot be read.
 pub fn unsaved_agents(folder: &Path) -> Result<Vec<AgentName>, FileError> {
     let registrations: Vec<AttachedRegistration> = private_file::load(&folder.join(FILE))?;
     let is_saved = |name: AgentName| folder.parent().is_some_and(|data_dir| definition_file(data_dir, name).is_file());
@@ -21,9 +18,6 @@ pub fn unsaved_agents(folder: &Path) -> Result<Vec<AgentName>, FileError> {
 }
 
 /// Detaches agents, so that their tokens are invalid. They keep their state.
-///
-/// # Errors
-/// Returns [`FileError`] if the registration file cannot be read or written.
 pub fn detach_stored_agents(folder: &Path, names: &[AgentName]) -> Result<(), FileError> {
     let path = folder.join(FILE);
     let mut registrations: Vec<AttachedRegistration> = private_file::load(&path)?;

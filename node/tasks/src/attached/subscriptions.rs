@@ -49,7 +49,6 @@ impl Drop for EventPoll<'_> {
 
 impl Attached {
     /// Returns an agent's subscription, whether or not its program is connected.
-    #[must_use]
     pub fn subscription(&self, agent: AgentId) -> Option<Subscription> {
         self.with(agent, |it| {
             let declared = &it.registration.declared;
@@ -58,7 +57,6 @@ impl Attached {
     }
 
     /// Returns the subscribers that `token` authenticates, in ascending order.
-    #[must_use]
     pub fn subscribers_of(&self, token: &str) -> Vec<AgentId> {
         let token = id_of(token);
         let is_covered = |it: &&Attachment| it.registration.token == token && it.registration.declared.on_event;
@@ -66,7 +64,6 @@ impl Attached {
     }
 
     /// Like [`Self::rows`], but lists only the first agent of each group, because one program serves the whole group.
-    #[must_use]
     pub fn one_row_per_program(&self) -> Vec<AttachedRow> {
         let mut firsts = BTreeMap::new();
         for (agent, it) in self.agents().iter() {

@@ -51,13 +51,11 @@ pub struct ModelReservation {
 
 impl ModelReservation {
     /// Returns the environment variables that select its GPUs, and hide the others.
-    #[must_use]
     pub fn variables(&self) -> BTreeMap<String, String> {
         self.variables.clone()
     }
 
     /// Returns whether the model should give way now.
-    #[must_use]
     pub fn pressure(&self) -> Pressure {
         if self.listed.is_recalled() {
             Pressure::Recalled

@@ -65,7 +65,6 @@ impl History {
 
     /// Returns a task's status as this client may see it. Only the submitter gets the output directory: `task wait`
     /// writes files there, so another person could otherwise make the owner write anywhere.
-    #[must_use]
     pub fn status_of_task(&self, task: &Task) -> TaskStatus {
         let mut status = task.status();
         if task.token() != self.viewer {

@@ -275,9 +275,6 @@ impl Host {
     }
 
     /// Checks that this host takes other nodes' work.
-    ///
-    /// # Errors
-    /// Fails with the reason why it takes none.
     pub fn check_accepting(&self) -> Result<(), Failure> {
         self.check_enabled()?;
         self.services.ledger.disk().refusal().map_or(Ok(()), |full| Err(Failure::unavailable(full)))

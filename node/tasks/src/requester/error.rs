@@ -37,7 +37,6 @@ impl From<StateError> for TaskError {
 
 impl TaskError {
     /// Returns the code that clients get.
-    #[must_use]
     pub const fn code(&self) -> FailureCode {
         match self {
             Self::NotFound(_) => FailureCode::NotFound,

@@ -32,9 +32,6 @@ impl Context {
     /// Returns the agents to survey, or why there are none. The list is never empty.
     ///
     /// In a large mesh, the search starts at `breadth` and widens it until an agent may work.
-    ///
-    /// # Errors
-    /// Fails if the ledger cannot be read.
     pub async fn shortlist(
         &self,
         request: &PlacementRequest,
@@ -79,9 +76,6 @@ impl Context {
     }
 
     /// Returns the nodes of `owner`, or `None` if any owner is allowed. An account has at most one node.
-    ///
-    /// # Errors
-    /// Fails if the ledger cannot be read.
     pub fn hosts_of(&self, owner: Option<AccountId>) -> Result<Option<BTreeSet<NodeId>>, StateError> {
         let Some(owner) = owner else { return Ok(None) };
         let node = self.services.ledger.reader().read(|state| query::node_of_account(state, &owner))?;

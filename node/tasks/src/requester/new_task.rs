@@ -24,7 +24,6 @@ pub struct NewTask {
 
 impl NewTask {
     /// Returns a task of the node's owner, whose inputs are already in the blob store.
-    #[must_use]
     pub fn of_owner(spec: TaskSpec) -> Self {
         Self {
             spec,

@@ -27,7 +27,6 @@ const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Task {
     /// Returns a part, or `None` if it does not exist.
-    #[must_use]
     pub fn part(&self, part: u32) -> Option<PartRow> {
         self.parts(part, None).next()
     }
@@ -48,7 +47,6 @@ impl Task {
     }
 
     /// Lists up to `limit` parts that are running or queued on a host.
-    #[must_use]
     pub fn running_parts(&self, limit: usize) -> Vec<PartRow> {
         let live = self.0.task.attempts.live_runs();
         let record = self.0.task.record();

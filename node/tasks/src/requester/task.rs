@@ -38,31 +38,26 @@ const REFUND_WAIT: Duration = Duration::from_secs(20);
 pub struct Task(pub(super) Funding);
 
 impl Task {
-    #[must_use]
     pub fn status(&self) -> TaskStatus {
         self.0.task.status()
     }
 
     /// Returns the spending token that submitted the task, or `None` if the node's owner did.
-    #[must_use]
     pub fn token(&self) -> Option<TokenId> {
         self.0.task.submission().token.map(|(token, _)| token)
     }
 
     /// Returns whether a token, a login or an agent submitted the task, so that it lacks the owner's rights.
-    #[must_use]
     pub fn is_delegated(&self) -> bool {
         self.submission().is_delegated()
     }
 
     /// Returns whether the task has effects that must not be repeated without the submitter's consent.
-    #[must_use]
     pub fn is_at_most_once(&self) -> bool {
         self.0.task.is_at_most_once()
     }
 
     /// Returns whether the task was submitted or has ended after `time`. This is cheaper than [`Self::status`].
-    #[must_use]
     pub fn was_submitted_or_ended_after(&self, time: TimeMs) -> bool {
         self.submission().at > time || self.0.task.record().ended().is_some_and(|ended| ended > time)
     }
@@ -72,19 +67,16 @@ impl Task {
     }
 
     /// Returns whether an agent may have started a part of an at-most-once task.
-    #[must_use]
     pub fn may_have_started(&self, part: u32) -> bool {
         self.0.task.sent().contains(&part)
     }
 
     /// Returns whether the task runs a WASI program.
-    #[must_use]
     pub fn is_sandboxed(&self) -> bool {
         matches!(self.0.task.submission().spec.program, Program::Wasm(_))
     }
 
     /// Returns whether the node's owner has submitted the task with the CLI, and its jobs cannot reach the network.
-    #[must_use]
     pub fn is_offline_command(&self) -> bool {
         let spec = &self.submission().spec;
         let has_directory = spec.options.work_dir.is_some() || spec.options.output_dir.is_some();
@@ -94,12 +86,10 @@ impl Task {
     }
 
     /// Returns whether the task runs a native program.
-    #[must_use]
     pub fn is_native(&self) -> bool {
         matches!(self.0.task.submission().spec.program, Program::Native(_))
     }
 
-    #[must_use]
     pub fn timeline(&self) -> Vec<TimelineEntry> {
         self.0.task.record().timeline().to_vec()
     }

@@ -15,13 +15,11 @@ const COST_STEPS: u64 = 100;
 
 impl Task {
     /// Returns whether the submitter is the node's owner, or has a token that is not revoked.
-    #[must_use]
     pub fn has_valid_submitter(&self) -> bool {
         self.token().is_none_or(|token| self.0.context.services.tokens.job_rights(token).is_some())
     }
 
     /// Returns the limit on the cost of the jobs' model calls, and an upper bound on what they have cost.
-    #[must_use]
     pub fn model_budget(&self) -> (Uftns, Uftns) {
         let record = self.0.task.record();
         (record.max_cost(), record.model_calls_cost())

@@ -196,7 +196,6 @@ impl Uploads {
     }
 
     /// Returns whether the token has uploaded a blob with this hash.
-    #[must_use]
     pub fn has_uploaded(&self, token: TokenId, hash: Hash) -> bool {
         let any_size = (token, BlobRef { hash, size: 0 })..=(token, BlobRef { hash, size: u64::MAX });
         self.state().proofs.range(any_size).next().is_some()

@@ -22,9 +22,6 @@ pub async fn read(tunnel: &mut (impl AsyncRead + Unpin)) -> io::Result<Frame> {
 }
 
 /// Writes one frame, whose data has at most [`FRAME_DATA_BYTES_MAX`].
-///
-/// # Errors
-/// Fails if the tunnel was lost.
 pub async fn write(tunnel: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> io::Result<()> {
     write_frame(tunnel, &encode(frame)).await
 }
@@ -33,9 +30,6 @@ pub async fn write(tunnel: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> io:
 ///
 /// If the other side's data is incomplete, the connection is reset. That also holds if this future is dropped, or this
 /// process is killed.
-///
-/// # Errors
-/// Fails if the connection or the tunnel breaks.
 pub async fn carry_socket(
     mut socket: TcpStream,
     tunnel: impl AsyncRead + AsyncWrite,

@@ -77,7 +77,6 @@ pub enum WireError {
 }
 
 /// Returns the digest that identifies a chain (its id and genesis hash) in envelopes.
-#[must_use]
 pub fn context_digest(context: &ChainContext) -> Hash {
     Hash::derive("mesh30k envelope chain v1", &[&codec::encode(context)])
 }
@@ -102,7 +101,6 @@ impl Envelope {
     }
 
     /// Creates an unsigned message with this build's protocol version.
-    #[must_use]
     pub const fn new(chain: Hash, id: MessageId, hlc: Hlc, expires: MeshTimeUs, body: Vec<u8>) -> Self {
         Self {
             version: PROTOCOL_VERSION,

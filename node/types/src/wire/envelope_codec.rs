@@ -16,7 +16,6 @@ pub struct EnvelopeCodec {
 
 impl EnvelopeCodec {
     /// Creates a codec for node `me`. `counter` should be random; see [`MessageIdSource::new`].
-    #[must_use]
     pub fn new(context: &ChainContext, me: NodeId, counter: u32) -> Self {
         Self { chain: context_digest(context), clock: HlcClock::new(), ids: MessageIdSource::new(me, counter) }
     }

@@ -34,7 +34,6 @@ pub enum ExtensionsError {
 }
 
 impl Extensions {
-    #[must_use]
     pub const fn new() -> Self {
         Self(Vec::new())
     }
@@ -60,7 +59,6 @@ impl Extensions {
     }
 
     /// Returns the value of the extension with this tag.
-    #[must_use]
     pub fn get(&self, tag: u16) -> Option<&[u8]> {
         let at = self.0.binary_search_by_key(&tag, |(t, _)| *t).ok()?;
         self.0.get(at).map(|(_, bytes)| bytes.as_slice())

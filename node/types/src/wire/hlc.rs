@@ -82,7 +82,6 @@ pub struct HlcClock {
 
 impl HlcClock {
     /// Creates a clock at time zero.
-    #[must_use]
     pub const fn new() -> Self {
         Self { last: Hlc { wall: MeshTimeUs(0), logical: 0 } }
     }
@@ -106,7 +105,6 @@ impl HlcClock {
     }
 
     /// Returns the greatest timestamp created or observed.
-    #[must_use]
     pub const fn last(&self) -> Hlc {
         self.last
     }

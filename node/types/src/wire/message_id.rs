@@ -18,7 +18,6 @@ pub struct MessageId(pub u128);
 
 impl MessageId {
     /// Builds an id from its three parts, truncating each to its width.
-    #[must_use]
     pub fn from_parts(unix_ms: u64, node: NodeId, counter: u32) -> Self {
         let node = u128::from(node.0 & ((1 << NODE_BITS) - 1));
         let high = u128::from(unix_ms) << (NODE_BITS + COUNTER_BITS);
@@ -26,13 +25,11 @@ impl MessageId {
     }
 
     /// Returns the creation time, in Unix milliseconds on the creator's clock.
-    #[must_use]
     pub const fn unix_ms(self) -> u64 {
         (self.0 >> (NODE_BITS + COUNTER_BITS)) as u64
     }
 
     /// Returns the node that created the id.
-    #[must_use]
     pub const fn node(self) -> NodeId {
         NodeId((self.0 >> COUNTER_BITS) as u64 & ((1 << NODE_BITS) - 1))
     }
@@ -63,7 +60,6 @@ impl MessageIdSource {
     ///
     /// Pass a random `counter`. This avoids duplicate ids within a millisecond after a restart, or between unregistered
     /// nodes that all use node id 0.
-    #[must_use]
     pub const fn new(node: NodeId, counter: u32) -> Self {
         Self { node, last_ms: 0, counter }
     }

@@ -29,7 +29,6 @@ pub struct SeenIds {
 
 impl SeenIds {
     /// Creates a cache for up to `capacity` ids (at least one).
-    #[must_use]
     pub fn new(capacity: usize) -> Self {
         Self { capacity: capacity.max(1), expires: BTreeMap::new(), by_expiry: BTreeSet::new(), evicted: 0 }
     }
@@ -55,19 +54,16 @@ impl SeenIds {
     }
 
     /// Returns the number of stored ids.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.expires.len()
     }
 
     /// Returns `true` if no id is stored.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.expires.is_empty()
     }
 
     /// Returns the number of ids evicted before their expiry because the cache was full.
-    #[must_use]
     pub const fn evicted(&self) -> u64 {
         self.evicted
     }

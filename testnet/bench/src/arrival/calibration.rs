@@ -31,7 +31,6 @@ pub struct CalibrationPoint {
 impl CalibrationPoint {
     /// Returns the observed fraction minus the target, in percentage points. Positive means the plans were too
     /// cautious.
-    #[must_use]
     pub fn off_points(&self) -> Option<f64> {
         self.kept.map(|kept| (kept - self.wanted) * 100.0)
     }

@@ -58,7 +58,6 @@ impl fmt::Display for Case {
 
 impl ArrivalBench {
     /// Returns the default benchmark for a mesh of `agents` agents.
-    #[must_use]
     pub fn of_size(agents: u32) -> Self {
         Self {
             base: SimConfig::of_size(agents),
@@ -93,7 +92,6 @@ impl ArrivalBench {
     }
 
     /// Returns the seed of each run.
-    #[must_use]
     pub fn seeds(&self) -> Vec<u64> {
         (0..u64::from(self.runs)).map(|run| self.base.seed.wrapping_add(run)).collect()
     }
@@ -113,7 +111,6 @@ impl ArrivalBench {
     }
 
     /// Returns all cases, ordered by seed.
-    #[must_use]
     pub fn cases(&self) -> Vec<Case> {
         let mut cases: Vec<Case> = Vec::new();
         let mut add = |case: Case| {
@@ -155,7 +152,6 @@ impl ArrivalBench {
     }
 
     /// Returns the command line that reproduces this benchmark.
-    #[must_use]
     pub fn command(&self, out: &str) -> String {
         let names = |names: Vec<String>| names.join(",");
         let scenarios = names(self.scenarios.iter().map(ToString::to_string).collect());

@@ -3,7 +3,6 @@
 /// Returns the median, or `None` for empty input. For an even count it is the mean of the two middle values.
 ///
 /// An infinite value represents a missing measurement. If the median is infinite, the result is `None`.
-#[must_use]
 pub fn median(samples: impl IntoIterator<Item = f64>) -> Option<f64> {
     let mut samples: Vec<f64> = samples.into_iter().collect();
     samples.sort_unstable_by(f64::total_cmp);

@@ -135,7 +135,6 @@ impl ArrivalReport {
     }
 
     /// Returns the scenarios in the requested order.
-    #[must_use]
     pub fn scenarios(&self) -> Vec<Scenario> {
         let mut scenarios: Vec<Scenario> = self.rows.iter().map(|row| row.scenario).collect();
         scenarios.dedup();
@@ -143,13 +142,11 @@ impl ArrivalReport {
     }
 
     /// Returns the results of one strategy in one scenario.
-    #[must_use]
     pub fn row(&self, scenario: Scenario, strategy: StrategyKind) -> Option<&Row> {
         self.rows.iter().find(|row| row.scenario == scenario && row.strategy == strategy)
     }
 
     /// Returns all invariant violations, each prefixed with its run.
-    #[must_use]
     pub fn violations(&self) -> Vec<String> {
         let of_run = |row: &Row, run: &Run| -> Vec<String> {
             let place = format!("{} seed {} {}", row.scenario, run.seed, row.strategy);
@@ -161,7 +158,6 @@ impl ArrivalReport {
 
 impl Row {
     /// Returns the histogram of actual release errors, merged over all runs.
-    #[must_use]
     pub fn errors(&self) -> ErrorHistogram {
         let mut errors = ErrorHistogram::new();
         for run in &self.runs {
@@ -171,7 +167,6 @@ impl Row {
     }
 
     /// Returns the number of enrolled agents, summed over all events and runs.
-    #[must_use]
     pub fn enrolled(&self) -> u64 {
         self.runs.iter().map(|run| run.report.counts.enrolled).sum()
     }

@@ -39,9 +39,6 @@ pub(super) struct Results {
 }
 
 /// Creates the output directory `folder` and runs a benchmark. The thread count comes from `bench.base`.
-///
-/// # Errors
-/// Returns [`BenchError`] if the configuration is invalid or the directory cannot be created.
 pub fn run_bench(
     bench: &ArrivalBench,
     folder: &Path,

@@ -20,7 +20,6 @@ pub struct Table {
 }
 
 /// Builds all tables of a report.
-#[must_use]
 pub fn tables(report: &ArrivalReport) -> Vec<Table> {
     let of_scenario = |scenario| arrival(report, scenario);
     let mut tables: Vec<Table> = report.scenarios().into_iter().map(of_scenario).collect();

@@ -13,9 +13,6 @@ use super::report::ArrivalReport;
 ///
 /// The files are `arrival.json` (full report), `arrival.csv` (counts), the tables as Markdown, and one chart per
 /// scenario: `arrival.svg` for the first and `arrival-NAME.svg` for the others.
-///
-/// # Errors
-/// Returns [`BenchError::File`] if the directory is not writable.
 pub fn write_all(report: &ArrivalReport, folder: &Path) -> Result<Vec<PathBuf>, BenchError> {
     let mut files = vec![
         ("arrival.json".to_owned(), serde_json::to_string(report)?),

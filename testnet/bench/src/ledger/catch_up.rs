@@ -45,9 +45,6 @@ pub struct CatchUp {
 
 /// Creates `accounts` accounts by sending transfers. Then measures a node join and a validator restart, `times` times
 /// each.
-///
-/// # Errors
-/// Fails if a node does not start or the accounts cannot be funded.
 pub fn run(dir: &Path, accounts: u64, times: usize, bench_context: &BenchContext) -> Result<CatchUp> {
     let agents = u32::try_from(VALIDATORS + 1)?;
     let mut ours =

@@ -32,7 +32,6 @@ pub struct Load {
 
 impl Load {
     /// Returns the throughput in writes per second.
-    #[must_use]
     pub fn per_s(&self) -> f64 {
         if self.duration_us == 0 { 0.0 } else { self.writes as f64 * 1e6 / self.duration_us as f64 }
     }

@@ -131,21 +131,16 @@ impl Cluster {
     }
 
     /// Returns the process ids of the running members.
-    #[must_use]
     pub fn pids(&self) -> Vec<u32> {
         self.members.iter().filter_map(|member| member.process.as_ref()).map(BaselineServer::pid).collect()
     }
 
     /// Returns the client address of each member, in order.
-    #[must_use]
     pub fn clients(&self) -> Vec<SocketAddr> {
         self.members.iter().map(|member| member.place.client).collect()
     }
 
     /// Waits for a leader and returns its index.
-    ///
-    /// # Errors
-    /// Fails if no leader is elected before the timeout.
     pub async fn leader(&self) -> Result<usize> {
         for _ in 0..LEADER_TRIES {
             for (at, member) in self.members.iter().enumerate() {
@@ -160,9 +155,6 @@ impl Cluster {
     }
 
     /// Kills a member with SIGKILL.
-    ///
-    /// # Errors
-    /// Fails if the index is out of range.
     pub fn kill(&mut self, at: usize) -> Result<()> {
         // Dropping the handle kills the process.
         drop(self.member(at)?.process.take());
@@ -170,9 +162,6 @@ impl Cluster {
     }
 
     /// Restarts a member and waits until it knows the leader.
-    ///
-    /// # Errors
-    /// Fails if the member does not rejoin before the timeout.
     pub async fn restart(&mut self, at: usize) -> Result<()> {
         self.run(at, "existing")?;
         let member = self.member(at)?;
@@ -230,9 +219,6 @@ pub struct PutClient {
 
 impl PutClient {
     /// Connects to the member at `address`. Each `number` writes to a different key.
-    ///
-    /// # Errors
-    /// Fails if the connection cannot be opened.
     pub async fn connect(address: SocketAddr, number: usize) -> Result<Self> {
         Ok(Self { http: Http::connect(address).await?, body: put_body(number) })
     }

@@ -35,9 +35,6 @@ pub struct FailoverTimes {
 }
 
 /// Kills the leader of each system `kills` times and measures the failover.
-///
-/// # Errors
-/// Fails if writes do not resume or a member does not restart.
 pub fn run(dir: &Path, validators: usize, kills: usize, bench_context: &BenchContext) -> Result<FailoverTimes> {
     let runtime = runtime()?;
     let mut gaps = FailoverTimes::default();

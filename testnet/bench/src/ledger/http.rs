@@ -42,9 +42,6 @@ struct Head {
 
 impl Http {
     /// Connects to `host`.
-    ///
-    /// # Errors
-    /// Fails if the TCP connection cannot be opened.
     pub async fn connect(host: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(host).await.with_context(|| format!("cannot connect to {host}"))?;
         stream.set_nodelay(true)?;
@@ -52,18 +49,12 @@ impl Http {
     }
 
     /// Connects to a node on this machine. POST requests carry its owner token.
-    ///
-    /// # Errors
-    /// Also fails if the token cannot be read.
     pub async fn connect_as_owner(api: SocketAddr) -> Result<Self> {
         let token = tokio::task::spawn_blocking(move || ApiClient::new(&api.to_string()).token()).await??;
         Ok(Self { authorization: format!("Authorization: Bearer {token}\r\n"), ..Self::connect(api).await? })
     }
 
     /// Sends a POST request with a JSON body and waits for the response.
-    ///
-    /// # Errors
-    /// Fails on a connection error, a malformed response or a timeout.
     pub async fn post(&mut self, path: &str, body: &str) -> Result<Answer> {
         let request = format!(
             "POST {path} HTTP/1.1\r\nHost: {}\r\n{}Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
@@ -75,9 +66,6 @@ impl Http {
     }
 
     /// Sends a GET request and waits for the response.
-    ///
-    /// # Errors
-    /// Same as [`Self::post`].
     pub async fn get(&mut self, path: &str) -> Result<Answer> {
         self.exchange(&format!("GET {path} HTTP/1.1\r\nHost: {}\r\n\r\n", self.host)).await
     }

@@ -29,7 +29,6 @@ pub struct CpuLimit {
 impl CpuLimit {
     /// Returns the CPU-bound limit on transfers per second. It assumes that each transfer costs only one signature and
     /// `replicas` verifications.
-    #[must_use]
     pub fn transfers_per_s(&self, replicas: usize) -> f64 {
         let cores = self.cores as f64;
         let busy_s = replicas as f64 * cores / self.verified_per_s + 1.0 / self.signed_per_s;
@@ -37,9 +36,6 @@ impl CpuLimit {
     }
 
     /// Measures signing and verification throughput.
-    ///
-    /// # Errors
-    /// Fails if a freshly created signature does not verify.
     pub fn measure() -> Result<Self> {
         // Generate the keys outside the timed section. Generating a key costs as much as signing, but a real client
         // does it only once.

@@ -74,14 +74,12 @@ pub struct Payer {
 impl Payer {
     /// Derives a test account from the index `number`. The nonce starts at zero, so the account must not have sent any
     /// transaction.
-    #[must_use]
     pub fn new(number: u64, context: ChainContext) -> Self {
         let key = SecretKey::from_seed(Hash::derive("mesh30k bench payer v1", &[&number.to_be_bytes()]).0);
         let account = KeyPolicy::single(key.public()).account();
         Self { key, account, context, nonce: 0 }
     }
 
-    #[must_use]
     pub const fn account(&self) -> AccountId {
         self.account
     }
@@ -98,9 +96,6 @@ impl Payer {
 
 impl LedgerNetwork {
     /// Starts `validators` validator processes in `dir` and funds all accounts.
-    ///
-    /// # Errors
-    /// Fails if the validators do not start or the accounts cannot be funded.
     pub fn start(dir: &Path, validators: usize, bench_context: &BenchContext) -> Result<Self> {
         let ours = Self::form(dir, Size::new(validators, validators, u32::try_from(validators)?)?, bench_context)?;
         let accounts = (0..ACCOUNTS).map(|number| Payer::new(number, ours.context).account);
@@ -109,9 +104,6 @@ impl LedgerNetwork {
     }
 
     /// Starts a network of the given size in `dir` and waits until it is ready.
-    ///
-    /// # Errors
-    /// Fails if the network does not start.
     pub fn form(dir: &Path, size: Size, bench_context: &BenchContext) -> Result<Self> {
         let BenchContext { program, console, stop } = bench_context;
         let layout = Layout::create(dir, size)?;
@@ -158,27 +150,21 @@ impl LedgerNetwork {
     }
 
     /// Returns all accounts, in order.
-    #[must_use]
     pub fn payers(&self) -> Vec<Payer> {
         (0..ACCOUNTS).map(|number| Payer::new(number, self.context)).collect()
     }
 
     /// Returns the process id of each node.
-    #[must_use]
     pub fn pids(&self) -> Vec<u32> {
         self.fleet.processes().iter().map(mesh30k_testnet::process::NodeProcess::pid).collect()
     }
 
     /// Returns the API address of each node.
-    #[must_use]
     pub fn apis(&self) -> Vec<SocketAddr> {
         self.layout.nodes.iter().map(|node| node.api).collect()
     }
 
     /// Returns the leader's node number, starting at 1.
-    ///
-    /// # Errors
-    /// Fails if no node reports a leader.
     pub fn leader(&self) -> Result<u32> {
         let ask = |node: &NodeLayout| {
             let client = ApiClient::with_timeout(&node.api_url(), Duration::from_secs(2));
@@ -189,17 +175,11 @@ impl LedgerNetwork {
     }
 
     /// Returns the leader's API address.
-    ///
-    /// # Errors
-    /// Same as [`Self::leader`].
     pub fn leader_api(&self) -> Result<SocketAddr> {
         Ok(self.node(self.leader()?)?.api)
     }
 
     /// Returns a node's paths and addresses.
-    ///
-    /// # Errors
-    /// Fails if the node does not exist.
     pub fn node(&self, number: u32) -> Result<&NodeLayout> {
         self.layout
             .nodes
@@ -209,35 +189,23 @@ impl LedgerNetwork {
     }
 
     /// Returns the URL of a node's API.
-    ///
-    /// # Errors
-    /// Fails if the node does not exist.
     pub fn api_url(&self, number: u32) -> Result<String> {
         Ok(self.node(number)?.api_url())
     }
 
     /// Kills a node with SIGKILL.
-    ///
-    /// # Errors
-    /// Fails if the node does not exist.
     pub fn kill(&mut self, number: u32) -> Result<()> {
         self.fleet.process_mut(number).context("no such node")?.kill();
         Ok(())
     }
 
     /// Restarts a stopped node without waiting for it.
-    ///
-    /// # Errors
-    /// Fails if the node does not exist or cannot be started.
     pub fn launch(&mut self, number: u32) -> Result<()> {
         let node = self.node(number)?.clone();
         self.fleet.restart(&node)
     }
 
     /// Like [`Self::launch`], but waits until the node reports a leader.
-    ///
-    /// # Errors
-    /// Fails if the node is not ready before the timeout.
     pub fn restart(&mut self, number: u32) -> Result<()> {
         self.launch(number)?;
         let client = ApiClient::with_timeout(&self.api_url(number)?, Duration::from_secs(2));
@@ -262,9 +230,6 @@ pub struct SingleTransferClient {
 
 impl SingleTransferClient {
     /// Connects to the node at `api`.
-    ///
-    /// # Errors
-    /// Fails if the connection cannot be opened.
     pub async fn connect(api: SocketAddr, payer: Payer, memo_bytes: usize) -> Result<Self> {
         let http = Http::connect_as_owner(api).await?;
         let path = format!("/v1/transactions?wait_ms={WAIT_MS}");
@@ -297,9 +262,6 @@ pub struct BatchTransferClient {
 
 impl BatchTransferClient {
     /// Connects to the node at `api`. The client signs for `payers` in round-robin order.
-    ///
-    /// # Errors
-    /// Fails if the connection cannot be opened.
     pub async fn connect(api: SocketAddr, payers: Vec<Payer>, batch: usize) -> Result<Self> {
         let http = Http::connect_as_owner(api).await?;
         let path = format!("/v1/transactions/batch?wait_ms={WAIT_MS}");

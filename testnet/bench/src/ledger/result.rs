@@ -51,7 +51,6 @@ impl Medians {
 }
 
 impl LedgerReport {
-    #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if !self.writes.is_empty() {
@@ -178,9 +177,6 @@ impl LedgerReport {
     }
 
     /// Writes the report to a directory as JSON and CSV.
-    ///
-    /// # Errors
-    /// Fails if the directory is not writable.
     pub fn write(&self, out: &Path) -> Result<()> {
         fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
         let put = |name: &str, bytes: Vec<u8>| {

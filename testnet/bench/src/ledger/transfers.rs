@@ -41,9 +41,6 @@ pub struct Transfers {
 
 /// Measures ledger transfers. The client signs them during the run, submits them to the leader in batches, and waits
 /// until they are final.
-///
-/// # Errors
-/// Fails if the validators do not start or a transfer is not finalised.
 pub fn ours(dir: &Path, validators: usize, duration: Duration, bench_context: &BenchContext) -> Result<Transfers> {
     let ours = LedgerNetwork::start(&dir.join("ours"), validators, bench_context)?;
     let leader = ours.leader_api()?;

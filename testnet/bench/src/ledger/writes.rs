@@ -36,9 +36,6 @@ pub struct Writes {
 }
 
 /// Measures each system in turn.
-///
-/// # Errors
-/// Fails if the servers do not start or a write fails.
 pub fn run(dir: &Path, duration: Duration, bench_context: &BenchContext) -> Result<Writes> {
     let mut writes = transfers(dir, duration, bench_context)?;
     writes.log = values(Side::Log(program::this()?), &dir.join("log"), duration, bench_context)?;

@@ -206,7 +206,6 @@ fn missed(misses: &BTreeMap<String, u64>) -> String {
 impl MeshReport {
     /// Returns four totals over all rounds: `[enrolled agents, on-time agents, baseline processes, on-time baseline
     /// processes]`. On time means within ±10 ms.
-    #[must_use]
     pub fn shares(&self) -> [u64; 4] {
         let sum = |value: fn(&Round) -> u64| self.rounds.iter().map(value).sum();
         [
@@ -217,7 +216,6 @@ impl MeshReport {
         ]
     }
 
-    #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let [enrolled, hits, bare, bare_hits] = self.shares();
         let sum = |value: fn(&Round) -> u64| self.rounds.iter().map(value).sum::<u64>();

@@ -31,9 +31,6 @@ pub struct Memory {
 
 impl Usage {
     /// Measures CPU use while `work` runs. Processes that exit in the meantime count as zero.
-    ///
-    /// # Errors
-    /// Returns the error of `work`.
     pub fn during<E>(pids: &[u32], work: impl FnOnce() -> Result<(), E>) -> Result<Self, E> {
         let began = now();
         let before = cpu_of_all(pids);
@@ -42,7 +39,6 @@ impl Usage {
     }
 
     /// Returns the CPU use of processes that started `elapsed` ago.
-    #[must_use]
     pub fn since_start(pids: &[u32], elapsed: Duration) -> Self {
         Self::new(elapsed, cpu_of_all(pids))
     }
@@ -66,7 +62,6 @@ impl fmt::Display for Usage {
 
 impl Memory {
     /// Returns the current memory use of these processes, ignoring any that have exited.
-    #[must_use]
     pub fn of(pids: &[u32]) -> Self {
         let mut rss_kib = 0;
         let mut pss_kib = 0;

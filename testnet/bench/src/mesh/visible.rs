@@ -30,9 +30,6 @@ pub struct PropagationDelay {
 
 impl DelayHistogram {
     /// Scrapes and sums the histograms of these nodes.
-    ///
-    /// # Errors
-    /// Fails if a node's metrics cannot be fetched.
     pub fn by(clients: &[ApiClient]) -> Result<Self> {
         let mut seen = Self::default();
         for client in clients {
@@ -53,7 +50,6 @@ impl DelayHistogram {
     }
 
     /// Returns the statistics of the updates received since `earlier`.
-    #[must_use]
     pub fn since(&self, earlier: &Self) -> PropagationDelay {
         let up_to = |bound: u64, count: u64| count.saturating_sub(earlier.0.get(&bound).copied().unwrap_or(0));
         let seen: BTreeMap<u64, u64> = self.0.iter().map(|(bound, count)| (*bound, up_to(*bound, *count))).collect();

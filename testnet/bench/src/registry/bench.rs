@@ -48,9 +48,6 @@ struct PendingUpdate {
 
 impl RegistryBench {
     /// Loads all agents and measures the memory they use.
-    ///
-    /// # Errors
-    /// Fails if an update is rejected or `/proc` cannot be read.
     pub fn fill(population: &mut Population) -> Result<Self> {
         let update: Vec<SectorDelta> = (0..SECTORS).map(|sector| population.first_update(sector)).collect();
         let bytes: Vec<Vec<u8>> = update.iter().map(SectorDelta::encode).collect();
@@ -84,9 +81,6 @@ impl RegistryBench {
     }
 
     /// Runs the workload.
-    ///
-    /// # Errors
-    /// Fails if an update is rejected.
     pub fn run(mut self, population: &mut Population, load: &Load) -> Result<RegistryRun> {
         let entries = self.entries(population, load)?;
         let (pending, awaited) = sync_channel(PENDING_MAX);

@@ -36,13 +36,11 @@ pub enum ReadRequest {
 
 impl Load {
     /// Returns the interval between two sector log entries.
-    #[must_use]
     pub fn entry_gap(&self) -> Duration {
         Duration::from_secs(1) * CHANGES_PER_ENTRY as u32 / self.changes_per_s.max(1)
     }
 
     /// Returns the total number of log entries.
-    #[must_use]
     pub fn entries(&self) -> usize {
         (self.duration.as_nanos() / self.entry_gap().as_nanos().max(1)) as usize
     }

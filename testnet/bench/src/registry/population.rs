@@ -62,7 +62,6 @@ impl Population {
     }
 
     /// Returns the chain context and the signing key. All hosts share this key.
-    #[must_use]
     pub const fn signer(&self) -> (&ChainContext, &SecretKey) {
         (&self.context, &self.key)
     }
@@ -166,13 +165,11 @@ fn update(sector: u64, from: FencingToken, batches: Vec<CommittedBatch>) -> Sect
 }
 
 /// Returns the id of the agent with index `place` in `sector`. Ids start at 1.
-#[must_use]
 pub const fn agent_id(sector: u64, place: u64) -> AgentId {
     AgentId(sector * AGENTS_PER_SECTOR + place + 1)
 }
 
 /// Returns the id of a host within a sector. Ids start at 1.
-#[must_use]
 pub const fn host_id(sector: u64, host: u64) -> NodeId {
     NodeId(sector * HOSTS_PER_SECTOR + host + 1)
 }

@@ -37,7 +37,6 @@ pub struct RegistryReport {
 
 impl RegistryReport {
     /// Creates an empty report for this workload.
-    #[must_use]
     pub const fn new(agents: u64, load: &Load) -> Self {
         Self {
             agents,
@@ -48,7 +47,6 @@ impl RegistryReport {
         }
     }
 
-    #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let mut lines = vec![format!(
             "{} records; per second: {} updates, {} reads, {} queries; median of {} runs",

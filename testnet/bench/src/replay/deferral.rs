@@ -48,9 +48,6 @@ struct Trace(Vec<HourlyIntensity>);
 
 impl DeferralArgs {
     /// Runs the backtest and prints the savings, as JSON if `json` is set.
-    ///
-    /// # Errors
-    /// Fails if the data is invalid.
     pub fn run(self, json: bool) -> Result<()> {
         let test_starts = test_starts()?;
         let grids = grids(&self.grids)?;

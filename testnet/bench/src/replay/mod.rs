@@ -137,7 +137,6 @@ pub fn run(options: &ReplayOptions) -> Result<ReplaySummary> {
 
 impl ReplaySummary {
     /// Returns the checks that failed: empty funds, missed deadlines and the auditor's mismatches.
-    #[must_use]
     pub fn failures(&self) -> Vec<String> {
         let of = |scenario: &ScenarioResult| -> Vec<String> {
             let empty = FUNDS.iter().zip(scenario.funds_min_uftns).filter(|(_, min)| *min == 0);

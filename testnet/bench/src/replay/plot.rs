@@ -32,7 +32,6 @@ const CURVES: [(&str, Measure); 4] = [
 ];
 
 /// Returns the chart as an SVG document that follows the reader's light or dark theme.
-#[must_use]
 pub fn plot(summary: &ReplaySummary) -> String {
     let title = format!("Replay of {}: {} tasks in four scenarios", summary.month, summary.tasks);
     let mut svg = Svg::new(900.0, 860.0, STYLE, &title, "Emissions, hosts' income and fund balances per scenario.");

@@ -89,7 +89,6 @@ pub struct ScaleReport {
 impl ScaleReport {
     /// Returns two Markdown tables: the costs of the busiest node of each role, and the times at an ordinary node. A
     /// third one follows after a surge.
-    #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let titles = METRICS.map(|metric| metric.title).join(" | ");
         let mut lines =

@@ -47,7 +47,6 @@ impl TaskReport {
     }
 
     /// Formats the report as a table.
-    #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let rows = self.measurements.iter().map(|Measurement { name, value, unit, ratio }| {
             let decimals = if unit.is_empty() { 0 } else { 2 };

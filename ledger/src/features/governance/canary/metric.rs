@@ -22,7 +22,6 @@ impl Metric {
     pub const ALL: [Self; 3] = [Self::ArrivalRate, Self::QuorumRate, Self::CascadeLatency];
 
     /// Returns the metric's name, which ends with its unit.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::ArrivalRate => "arrival_rate_ppm",
@@ -32,7 +31,6 @@ impl Metric {
     }
 
     /// Returns what the metric measures.
-    #[must_use]
     pub const fn description(self) -> &'static str {
         match self {
             Self::ArrivalRate => "share of agents that released their result on time",
@@ -42,13 +40,11 @@ impl Metric {
     }
 
     /// Returns whether a bound on the metric is a minimum. Otherwise it is a maximum.
-    #[must_use]
     pub const fn is_higher_better(self) -> bool {
         matches!(self, Self::ArrivalRate | Self::QuorumRate)
     }
 
     /// Returns the largest value of a bound or a measurement: 100 % for a share, and one hour for a latency.
-    #[must_use]
     pub const fn max_value(self) -> u64 {
         match self {
             Self::ArrivalRate | Self::QuorumRate => 1_000_000,
@@ -58,7 +54,6 @@ impl Metric {
 
     /// Returns the number of samples that a measurement needs. A sample of the arrival rate is one agent in one event.
     /// A sample of the other metrics is one event.
-    #[must_use]
     pub const fn min_samples(self) -> u64 {
         match self {
             Self::ArrivalRate => 100,
@@ -67,13 +62,11 @@ impl Metric {
     }
 
     /// Returns whether `value` is at least as good as `bound`.
-    #[must_use]
     pub const fn is_within(self, value: u64, bound: u64) -> bool {
         if self.is_higher_better() { value >= bound } else { value <= bound }
     }
 
     /// Formats a value with its unit, such as `99.5 %` or `800 ms`.
-    #[must_use]
     pub fn format_value(self, value: u64) -> String {
         match self {
             Self::ArrivalRate | Self::QuorumRate => {
@@ -85,7 +78,6 @@ impl Metric {
     }
 
     /// Formats a bound, such as `at least 95 %`.
-    #[must_use]
     pub fn format_bound(self, bound: u64) -> String {
         format!("{} {}", if self.is_higher_better() { "at least" } else { "at most" }, self.format_value(bound))
     }

@@ -37,13 +37,11 @@ pub struct Canary {
 
 impl Canary {
     /// Returns how many sectors must be within the bound: more than half of the named ones.
-    #[must_use]
     pub fn sectors_needed(&self) -> usize {
         (self.sectors.len() / 2).saturating_add(1)
     }
 
     /// Describes the canary: one line per change, and one for the condition.
-    #[must_use]
     pub fn sentences(&self) -> Vec<String> {
         let sectors = self.sectors.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let noun = if self.sectors.len() == 1 { "sector" } else { "sectors" };

@@ -46,7 +46,6 @@ impl SectorReports {
     /// Returns the best value that a majority of the voters confirm, or `None` if no majority has enough samples.
     ///
     /// A majority measured this value or a better one, so a lying minority cannot improve it.
-    #[must_use]
     pub fn value(&self, metric: Metric) -> Option<u64> {
         let mut best_first: Vec<u64> = self.values(metric).collect();
         best_first.sort_unstable();
@@ -57,7 +56,6 @@ impl SectorReports {
     }
 
     /// Judges the sector against the canary's bound.
-    #[must_use]
     pub fn verdict(&self, canary: &Canary) -> SectorVerdict {
         let (within, outside): (Vec<u64>, Vec<u64>) =
             self.values(canary.metric).partition(|value| canary.metric.is_within(*value, canary.bound));
@@ -111,13 +109,11 @@ impl CanaryRecord {
     }
 
     /// Returns the end of the measurement. Voters report from then on.
-    #[must_use]
     pub const fn ends_at(&self) -> TimeMs {
         self.started_at.plus_ms(self.canary.duration_ms)
     }
 
     /// Returns the time at which the ledger decides without the missing reports.
-    #[must_use]
     pub const fn deadline(&self) -> TimeMs {
         self.ends_at().plus_ms(REPORT_WINDOW_MS)
     }

@@ -35,7 +35,6 @@ pub struct CarbonTableChange {
 
 impl CarbonTableChange {
     /// Describes the change, one line per entry.
-    #[must_use]
     pub fn sentences(&self) -> Vec<String> {
         let intensities = self.intensities.iter().map(|(region, value)| match value {
             Some(mg_per_kwh) => format!("grid intensity of {region} = {} g/kWh", grams(*mg_per_kwh)),

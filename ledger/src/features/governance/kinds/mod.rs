@@ -69,7 +69,6 @@ pub enum ProposalKind {
 
 impl ProposalKind {
     /// Describes the proposal, one line per change. Shows the current parameter values too if `in_force` is given.
-    #[must_use]
     pub fn sentences(&self, in_force: Option<&Parameters>) -> Vec<String> {
         match self {
             Self::Text => Vec::new(),
@@ -89,7 +88,6 @@ impl ProposalKind {
     }
 
     /// Returns the topic, which selects the delegations that apply.
-    #[must_use]
     pub fn topic(&self) -> Topic {
         match self {
             Self::Text => Topic::General,
@@ -102,7 +100,6 @@ impl ProposalKind {
 
     /// Returns whether guardians may cancel the proposal. They may not cancel a change of guardians, or anything that ends
     /// a freeze or a denial.
-    #[must_use]
     pub const fn is_cancelable(&self) -> bool {
         !matches!(
             self,
@@ -113,7 +110,6 @@ impl ProposalKind {
     }
 
     /// Returns whether both proposals change the same thing. The one that executes later then wins, or fails.
-    #[must_use]
     pub fn conflicts_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Role(a), Self::Role(b)) => (a.role, a.account) == (b.role, b.account),

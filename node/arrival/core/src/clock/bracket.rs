@@ -15,7 +15,6 @@ pub const MAX_OUTSIDE_US: i64 = 1_000_000;
 /// inside.
 ///
 /// `claimed` is on the agent's clock. The interval is first widened by the error bound of `clock`.
-#[must_use]
 pub fn outside_bracket_us(clock: &ClockEstimate, sent: MeshTimeUs, claimed: LocalTimeUs, received: MeshTimeUs) -> i64 {
     let at = clock.to_mesh(claimed);
     let reach_us = round_us(clock.bound_us.max(0.0));
@@ -25,7 +24,6 @@ pub fn outside_bracket_us(clock: &ClockEstimate, sent: MeshTimeUs, claimed: Loca
 }
 
 /// Converts `claimed` to mesh time and clamps it to the interval from `sent` to `received`.
-#[must_use]
 pub fn bracketed(clock: &ClockEstimate, sent: MeshTimeUs, claimed: LocalTimeUs, received: MeshTimeUs) -> MeshTimeUs {
     clock.to_mesh(claimed).min(received).max(sent)
 }

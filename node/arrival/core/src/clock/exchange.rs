@@ -75,7 +75,6 @@ impl RejectCounts {
     }
 
     /// Returns the total number of rejections.
-    #[must_use]
     pub fn total(&self) -> u64 {
         let counts = [self.negative, self.too_long, self.non_monotone, self.duplicate, self.too_good];
         counts.into_iter().fold(0, u64::saturating_add)
@@ -84,14 +83,12 @@ impl RejectCounts {
 
 impl Exchange {
     /// Returns the network round-trip time: delta = (t4 - t1) - (t3 - t2).
-    #[must_use]
     pub fn delay_us(&self) -> i64 {
         self.t4.since_us(self.t1).saturating_sub(self.t3.since_us(self.t2))
     }
 
     /// Returns the child's clock minus mesh time: theta = ((t2 - t1) + (t3 - t4)) / 2. The error is half the path
     /// asymmetry.
-    #[must_use]
     pub fn offset_us(&self) -> f64 {
         let forward = self.t2.0.saturating_sub(self.t1.0);
         let back = self.t3.0.saturating_sub(self.t4.0);

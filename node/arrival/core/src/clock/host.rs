@@ -38,7 +38,6 @@ pub struct HostClock {
 
 impl HostClock {
     /// Returns the report with its bound raised to the minimum, or `None` if the bound is too large to be useful.
-    #[must_use]
     pub fn checked(self) -> Option<Self> {
         let bound_us = self.bound_us.max(MIN_HOST_BOUND_US);
         (bound_us <= MAX_HOST_BOUND_US).then_some(Self { bound_us, ..self })
@@ -49,7 +48,6 @@ impl HostClock {
 ///
 /// This is normally `from_lead`, the value from the cluster lead. If the agent's time service contradicts that value, T is
 /// computed from the time service instead.
-#[must_use]
 pub fn guarded_target(target: MeshTimeUs, from_lead: LocalTimeUs, host: Option<HostClock>) -> LocalTimeUs {
     let Some(host) = host.and_then(HostClock::checked) else { return from_lead };
     let own = LocalTimeUs(target.0).plus_us(host.offset_us);

@@ -61,19 +61,16 @@ pub struct ClockEstimate {
 
 impl ClockEstimate {
     /// Extrapolates the offset to `at`, using the fitted rate.
-    #[must_use]
     pub fn offset_at_us(&self, at: MeshTimeUs) -> f64 {
         self.offset_us + self.skew_ppm * at.since_us(self.at) as f64 / 1e6
     }
 
     /// Converts the mesh time `at` to the child's clock.
-    #[must_use]
     pub fn to_local(&self, at: MeshTimeUs) -> LocalTimeUs {
         at.to_local(self.offset_at_us(at))
     }
 
     /// Converts `local`, a reading of the child's clock, to mesh time.
-    #[must_use]
     pub fn to_mesh(&self, local: LocalTimeUs) -> MeshTimeUs {
         // Use the unextrapolated offset as a first approximation. The skew is below 200 ppm, so one refinement is
         // enough.
@@ -113,7 +110,6 @@ pub struct ClockLink {
 }
 
 impl ClockLink {
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -213,7 +209,6 @@ impl ClockLink {
     }
 
     /// Returns the estimate at `now`, or `None` before the first exchange.
-    #[must_use]
     pub fn estimate(&self, now: MeshTimeUs) -> Option<ClockEstimate> {
         let delay_min_us = self.delay_min_us(now)?;
         let rho = self.rho_ppm();
@@ -233,7 +228,6 @@ impl ClockLink {
     }
 
     /// Returns the newest outlier if a clock step is suspected but not yet confirmed.
-    #[must_use]
     pub fn suspect(&self) -> Option<&Exchange> {
         self.suspects.last()
     }
@@ -270,31 +264,26 @@ impl ClockLink {
     }
 
     /// Returns the number of exchanges in the ring.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.ring.len()
     }
 
     /// Returns `true` if no exchange has been recorded.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ring.is_empty()
     }
 
     /// Returns the fitted clock rate, if any.
-    #[must_use]
     pub fn skew(&self) -> Option<SkewFit> {
         self.skew
     }
 
     /// Returns the counts of rejected exchanges.
-    #[must_use]
     pub fn rejected(&self) -> RejectCounts {
         self.rejected
     }
 
     /// Returns the number of clock steps detected.
-    #[must_use]
     pub fn steps(&self) -> u64 {
         self.steps
     }

@@ -39,7 +39,6 @@ pub struct ParentClockCheck {
 }
 
 /// Estimates the cluster lead's clock error from its agents' samples. Without an alarm, the error is zero.
-#[must_use]
 pub fn check_parent_clock(samples: &[ParentClockSample]) -> ParentClockCheck {
     let usable: Vec<&ParentClockSample> =
         samples.iter().filter(|s| s.error_us.is_finite() && s.sigma_us.is_finite() && s.bound_us.is_finite()).collect();
@@ -60,7 +59,6 @@ pub fn check_parent_clock(samples: &[ParentClockSample]) -> ParentClockCheck {
 ///
 /// `errors_us` has one entry per host: the cluster lead's clock minus that host's mesh time. A missing or implausible
 /// entry counts as zero. The result is therefore zero unless most of the clocks differ in the same direction.
-#[must_use]
 pub fn median_parent_error_us(errors_us: impl Iterator<Item = Option<f64>>) -> f64 {
     let plausible = |error_us: Option<f64>| error_us.filter(|us| us.abs() <= MESH_TIME_GAP_MAX_US).unwrap_or(0.0);
     let mut errors_us: Vec<f64> = errors_us.map(plausible).chain([0.0]).collect();

@@ -36,16 +36,12 @@ pub struct ClockSet {
 
 impl ClockSet {
     /// Creates an empty set.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Records an exchange for the time source `anchor`. The parent's clock must have been synchronised to `anchor`
     /// during the exchange.
-    ///
-    /// # Errors
-    /// Returns the reason if the exchange is rejected.
     pub fn record(&mut self, anchor: NodeId, exchange: Exchange) -> Result<(), SampleError> {
         if !self.links.contains_key(&anchor) && self.links.len() >= MAX_TIME_SOURCES {
             let weakest = self.links.iter().min_by_key(|(_, link)| link.len()).map(|(id, _)| *id);
@@ -87,7 +83,6 @@ impl ClockSet {
     }
 
     /// Returns `true` if a recent exchange contradicts the estimate. The caller should measure again soon.
-    #[must_use]
     pub fn is_in_doubt(&self) -> bool {
         self.links.values().any(|link| link.suspect().is_some())
     }
@@ -98,7 +93,6 @@ impl ClockSet {
     }
 
     /// Returns this child's measurement of its parent's clock error.
-    #[must_use]
     pub fn parent_clock_sample(&self, now: MeshTimeUs) -> Option<ParentClockSample> {
         let agreed = self.voted_estimate(now)?;
         let (offset_us, bound_us) = self.host_offset(&agreed, now)?;
@@ -106,7 +100,6 @@ impl ClockSet {
     }
 
     /// Returns the parent's clock minus the mesh time of the child's host, or `None` without a recent report.
-    #[must_use]
     pub fn parent_error_by_mesh_time_us(&self, now: MeshTimeUs) -> Option<f64> {
         let agreed = self.voted_estimate(now)?;
         Some(self.mesh_time_offset_us(&agreed, now)? - agreed.offset_us)
@@ -117,7 +110,6 @@ impl ClockSet {
     /// The method averages two offsets: one from the time sources and one from the child's own time service. If their
     /// error intervals do not overlap, it ignores the time service, which may be stuck. Without a time service, it
     /// uses the mesh time of the child's host.
-    #[must_use]
     pub fn estimate(&self, now: MeshTimeUs) -> Option<ClockEstimate> {
         let agreed = self.voted_estimate(now)?;
         let Some((offset_us, bound_us)) = self.host_offset(&agreed, now) else {
@@ -198,7 +190,6 @@ impl ClockSet {
     }
 
     /// Returns the link for one time source.
-    #[must_use]
     pub fn link(&self, anchor: NodeId) -> Option<&ClockLink> {
         self.links.get(&anchor)
     }

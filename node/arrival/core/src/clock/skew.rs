@@ -28,7 +28,6 @@ pub struct SkewFit {
 
 /// Fits the skew by weighted least squares, with one pass of outlier removal. Returns `None` if the points do not give
 /// a reliable rate.
-#[must_use]
 pub fn fit_skew(points: &[SkewPoint]) -> Option<SkewFit> {
     let first = weighted_fit(points)?;
     let limit = 3.0 * first.residual_us.max(NOISE_FLOOR_US);

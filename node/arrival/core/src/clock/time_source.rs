@@ -113,7 +113,6 @@ pub struct TimeSources {
 
 impl TimeSources {
     /// Creates the time sources of node `me`, which may be a validator.
-    #[must_use]
     pub const fn new(me: NodeId) -> Self {
         Self {
             me,
@@ -178,7 +177,6 @@ impl TimeSources {
     }
 
     /// Returns the time at which the next exchange is due, not counting those in flight.
-    #[must_use]
     pub fn next_due(&self) -> Option<TimeMs> {
         self.idle().map(|(_, due_at)| due_at).min()
     }

@@ -28,7 +28,6 @@ pub struct CombinedOffset {
 const MIN_WEIGHT_DELAY_US: f64 = 100.0;
 
 /// Combines the votes, or returns `None` if none is usable. Ties go to the set with the narrower common interval.
-#[must_use]
 pub fn vote(votes: &[OffsetVote]) -> Option<CombinedOffset> {
     let usable: Vec<(usize, &OffsetVote)> = votes
         .iter()

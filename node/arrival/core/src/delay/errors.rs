@@ -25,7 +25,6 @@ pub struct ErrorHistogram {
 
 impl ErrorHistogram {
     /// Creates an empty histogram.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -45,14 +44,12 @@ impl ErrorHistogram {
     }
 
     /// Returns the number of recorded errors.
-    #[must_use]
     pub fn total(&self) -> u64 {
         self.counts.values().map(|c| u64::from(*c)).sum()
     }
 
     /// Returns the number of errors with a magnitude of at most `omega_us`. If `omega_us` is not a bucket edge, it is
     /// rounded down to one.
-    #[must_use]
     pub fn within(&self, omega_us: i64) -> u64 {
         self.counts
             .iter()
@@ -63,7 +60,6 @@ impl ErrorHistogram {
 
     /// Returns the upper edge of the bucket that contains the median |error|, or `None` if the histogram is empty or
     /// the median is in the overflow bucket.
-    #[must_use]
     pub fn median_abs_us(&self) -> Option<i64> {
         let half = self.total().div_ceil(2);
         if half == 0 {

@@ -39,7 +39,6 @@ const UNSETTLED_SAMPLES: u8 = 16;
 
 /// Returns the processing time multiplier kappa = (1 + 0.5 w)(1 + 0.1 q), where w is the event's work weight
 /// (`weight_milli` / 1000) and q is the queue depth.
-#[must_use]
 pub fn kappa(weight_milli: u32, queue: u32) -> f64 {
     (1.0 + 0.5 * f64::from(weight_milli) / 1_000.0) * (1.0 + 0.1 * f64::from(queue))
 }
@@ -97,7 +96,6 @@ impl Default for DelayModel {
 
 impl DelayModel {
     /// Creates a model without samples.
-    #[must_use]
     pub fn new() -> Self {
         Self {
             path: PathRing::default(),
@@ -129,7 +127,6 @@ impl DelayModel {
 
     /// Returns `true` once the network delay and the processing time each have [`MIN_SAMPLES`] samples. The class prior
     /// is then no longer used.
-    #[must_use]
     pub fn is_measured(&self) -> bool {
         self.path.len() >= MIN_SAMPLES && self.work.len() >= MIN_SAMPLES
     }
@@ -139,7 +136,6 @@ impl DelayModel {
     ///
     /// `clock` converts raw timestamp differences to delays. If a window has fewer than [`MIN_SAMPLES`] samples, the
     /// values from `prior` are used instead, with the spread doubled.
-    #[must_use]
     pub fn summary(&self, clock: Option<&ClockEstimate>, prior: &ClassPrior, kappa: f64) -> DelaySummary {
         let u = match clock {
             Some(clock) if self.path.len() >= MIN_SAMPLES => self.delays(clock),
@@ -165,14 +161,12 @@ impl DelayModel {
     /// Returns the lead time that the agent needs to be ARMED with probability `p`, capped at the class maximum.
     ///
     /// The formula is median + max(z + correction, 1/2) * spread, where z is the `p`-quantile of `tail`.
-    #[must_use]
     pub fn lead_us(&self, summary: &DelaySummary, tail: &TailReading, p: f64) -> f64 {
         self.above_median_us((summary.median_us, summary.spread_us), tail, p).min(summary.lead_max_us)
     }
 
     /// Returns how long before the target time the agent must start its work. This is the formula of [`Self::lead_us`]
     /// without the network delay. `works` is the class's distribution of processing times.
-    #[must_use]
     pub fn start_us(&self, summary: &DelaySummary, works: &TailReading, p: f64) -> f64 {
         self.above_median_us((summary.work_us, summary.work_spread_us), works, p).min(summary.lead_max_us)
     }
@@ -185,7 +179,6 @@ impl DelayModel {
 
     /// Returns the probability that the agent is ARMED within `lead_us` of dispatch. This is the inverse of
     /// [`Self::lead_us`].
-    #[must_use]
     pub fn armed_probability(&self, summary: &DelaySummary, tail: &TailReading, lead_us: f64) -> f64 {
         let z = |us: f64| (us - summary.median_us) / summary.spread_us;
         if lead_us >= summary.median_us {
@@ -221,7 +214,6 @@ impl DelayModel {
 
     /// Returns `true` if the agent has not answered the last [`MAX_DOWN_STREAK`] events. Event plans do not wait for
     /// such an agent.
-    #[must_use]
     pub fn is_down(&self) -> bool {
         self.silent >= MAX_DOWN_STREAK
     }
@@ -247,7 +239,6 @@ impl DelayModel {
 
     /// Returns one sample of the total latency: the newest network delay plus the processing time sample selected by
     /// `turn`.
-    #[must_use]
     pub fn paired_sample_us(&self, clock: &ClockEstimate, turn: usize) -> Option<f64> {
         let (_, delay_us) = self.path.newest(clock)?;
         let work = self.work.iter().nth(turn.checked_rem(self.work.len())?)?;
@@ -255,13 +246,11 @@ impl DelayModel {
     }
 
     /// Returns the adaptive lead-time correction, as a multiple of the spread (see [`Self::learn`]).
-    #[must_use]
     pub fn correction(&self) -> f64 {
         self.correction
     }
 
     /// Returns the numbers of stored delay samples and processing samples.
-    #[must_use]
     pub fn samples(&self) -> (usize, usize) {
         (self.path.len(), self.work.len())
     }

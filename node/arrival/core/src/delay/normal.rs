@@ -2,7 +2,6 @@
 
 /// Returns the probability that a normally distributed error with standard deviation `sigma_us` is within `omega_us` of
 /// zero. Returns 1 for a perfect clock.
-#[must_use]
 pub fn within_probability(sigma_us: f64, omega_us: f64) -> f64 {
     if sigma_us.is_nan() || omega_us.is_nan() || omega_us <= 0.0 {
         return 0.0;

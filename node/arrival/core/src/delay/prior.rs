@@ -37,7 +37,6 @@ const JITTERY_TAIL: [(f64, f64); 6] = [(0.5, 0.05), (0.9, 1.05), (0.95, 1.5), (0
 
 impl ClassPrior {
     /// Returns the prior for `class`.
-    #[must_use]
     pub const fn of(class: AgentClass) -> Self {
         let (delay_us, delay_spread_us, work_us, work_spread_us) = match class {
             AgentClass::A => (5_000.0, 3_000.0, 6_000.0, 3_000.0),
@@ -52,13 +51,11 @@ impl ClassPrior {
     }
 
     /// Returns the prior distribution of processing times: log-normal with rare pauses.
-    #[must_use]
     pub fn work_tail() -> ClassTail {
         ClassTail::from_quantiles(&WORK_TAIL, TAIL_WEIGHT)
     }
 
     /// Returns the prior latency distribution for `class`.
-    #[must_use]
     pub fn tail(class: AgentClass) -> ClassTail {
         match class {
             AgentClass::E | AgentClass::F => ClassTail::from_quantiles(&JITTERY_TAIL, TAIL_WEIGHT),

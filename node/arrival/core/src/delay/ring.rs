@@ -17,7 +17,6 @@ pub struct QuantileRing {
 
 impl QuantileRing {
     /// Creates an empty window.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -52,19 +51,16 @@ impl QuantileRing {
     }
 
     /// Returns the number of stored values.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.ring.len()
     }
 
     /// Returns `true` if the window is empty.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ring.is_empty()
     }
 
     /// Returns the number of non-finite values rejected.
-    #[must_use]
     pub fn refused(&self) -> u64 {
         self.refused
     }
@@ -75,21 +71,18 @@ impl QuantileRing {
     }
 
     /// Returns the values in ascending order.
-    #[must_use]
     pub fn sorted(&self) -> &[f64] {
         &self.sorted
     }
 }
 
 /// Returns the interpolated quantile `p` of sorted values, or `None` if there are none.
-#[must_use]
 pub(crate) fn quantile(sorted: &[f64], p: f64) -> Option<f64> {
     quantile_of(sorted.len(), |index| sorted.get(index).copied(), p)
 }
 
 /// Returns the interpolated quantile `p` of a sorted sequence of length `len`. `value_of` returns the value at an
 /// index.
-#[must_use]
 pub(crate) fn quantile_of(len: usize, value_of: impl Fn(usize) -> Option<f64>, p: f64) -> Option<f64> {
     let last = len.checked_sub(1)?;
     let position = p.clamp(0.0, 1.0) * last as f64;

@@ -28,14 +28,12 @@ impl Default for ClassTail {
 }
 
 impl ClassTail {
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Creates a tail from known `(probability, z)` quantiles, with a total weight of `weight` samples. Interpolates
     /// log-linearly between the points.
-    #[must_use]
     pub fn from_quantiles(points: &[(f64, f64)], weight: f64) -> Self {
         let mut tail = Self::new();
         let steps = 1_000_u32;
@@ -78,13 +76,11 @@ impl ClassTail {
     }
 
     /// Returns the total weight.
-    #[must_use]
     pub fn weight(&self) -> f64 {
         self.weights.iter().sum()
     }
 
     /// Returns a cumulative snapshot for fast repeated queries.
-    #[must_use]
     pub fn reading(&self) -> TailReading {
         let mut seen = 0.0;
         let mut cumulative = [0.0; TAIL_BUCKETS];
@@ -114,7 +110,6 @@ pub struct TailReading {
 
 impl TailReading {
     /// Returns the `p`-quantile of the normalised latency, or zero if the histogram is empty.
-    #[must_use]
     pub fn quantile(&self, p: f64) -> f64 {
         let total = self.weight();
         if total <= 0.0 {
@@ -133,7 +128,6 @@ impl TailReading {
     }
 
     /// Returns the fraction of samples at or below `z`. This is the inverse of [`Self::quantile`].
-    #[must_use]
     pub fn share_below(&self, z: f64) -> f64 {
         let total = self.weight();
         if total <= 0.0 || z.is_nan() {

@@ -132,7 +132,6 @@ pub struct Tally {
 
 impl Tally {
     /// Creates a tally in which all enrolled agents are in TRANSIT.
-    #[must_use]
     pub fn all_transit(enrolled: &[u32; 6]) -> Self {
         let mut tally = Self::default();
         for (counts, enrolled) in tally.classes.iter_mut().zip(enrolled) {
@@ -146,7 +145,6 @@ impl Tally {
     /// available agents per class.
     ///
     /// All agents count as in TRANSIT, because none was contacted.
-    #[must_use]
     pub fn confirmed(enrolled: &[u32; 6], confirmed: &[u32; 6]) -> Self {
         let mut tally = Self::all_transit(enrolled);
         for (counts, confirmed) in tally.classes.iter_mut().zip(confirmed) {
@@ -213,7 +211,6 @@ impl Tally {
 
     /// Returns whether the counts are consistent with each other. If they are not, the receiver treats the sender as
     /// unresponsive.
-    #[must_use]
     pub fn is_consistent(&self) -> bool {
         let released = u64::from(self.sum(|c| c.released));
         self.classes.iter().all(StateCounts::is_consistent)
@@ -243,25 +240,21 @@ impl Tally {
     }
 
     /// Sums one counter over all classes.
-    #[must_use]
     pub fn sum(&self, value_of: impl Fn(&StateCounts) -> u32) -> u32 {
         self.classes.iter().map(value_of).fold(0, u32::saturating_add)
     }
 
     /// Returns the number of agents that may still answer.
-    #[must_use]
     pub fn awaited(&self) -> u32 {
         self.sum(|counts| counts.transit).saturating_sub(self.unattended)
     }
 
     /// Returns the counts for one class.
-    #[must_use]
     pub fn class(&self, class: AgentClass) -> StateCounts {
         self.classes.get(class_index(class)).copied().unwrap_or_default()
     }
 
     /// Returns the ready, conflict and transit counts over all enrolled agents.
-    #[must_use]
     pub fn trinary(&self) -> TrinaryCounts {
         TrinaryCounts {
             ready: u64::from(self.sum(|c| c.released)),
@@ -291,7 +284,6 @@ pub struct AggregatedAck {
 impl AggregatedAck {
     /// Creates the summary for an event that stops at a cluster lead or coordinator (see [`super::Reach`]). This
     /// summary is final, so no correction follows.
-    #[must_use]
     pub const fn confirming(
         event: EventId,
         from: Scope,
@@ -303,7 +295,6 @@ impl AggregatedAck {
     }
 
     /// Returns whether this summary replaces an earlier one.
-    #[must_use]
     pub const fn is_correction(&self) -> bool {
         self.revision > 0
     }

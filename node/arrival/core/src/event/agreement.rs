@@ -19,7 +19,6 @@ pub struct Agreement {
 
 impl Agreement {
     /// Computes the agreement from each answer and its count. `enrolled` is the number of agents asked.
-    #[must_use]
     pub fn of(answers: &[(String, u64)], enrolled: u64) -> Self {
         let total = answers.iter().fold(0_u64, |sum, (_, count)| sum.saturating_add(*count));
         let most = answers.iter().max_by(|a, b| a.1.cmp(&b.1).then_with(|| b.0.cmp(&a.0)));

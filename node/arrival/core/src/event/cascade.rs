@@ -81,7 +81,6 @@ impl Cascade {
     ///
     /// [`CascadeForm::PriorityFirst`] visits the non-human classes in a fixed order. It has no steps if `classes`
     /// contains none of them. Human agents are asked in advance, and the cascade never waits for them.
-    #[must_use]
     pub fn new(form: CascadeForm, classes: ClassSet) -> Self {
         let steps = match form {
             CascadeForm::Wave => LEVELS.map(|reach| CascadeStep { classes, reach, threshold_ppm: WAVE_PPM }).to_vec(),
@@ -101,7 +100,6 @@ impl Cascade {
     }
 
     /// Returns the step to start next.
-    #[must_use]
     pub fn current(&self) -> CascadeNext {
         let stopped = self.form == CascadeForm::Wave && self.results.last().is_some_and(|r| !r.reached);
         match self.steps.get(self.results.len()) {
@@ -126,7 +124,6 @@ impl Cascade {
     }
 
     /// Returns the results of the completed steps, in order.
-    #[must_use]
     pub fn results(&self) -> &[StepResult] {
         &self.results
     }

@@ -52,7 +52,6 @@ pub struct HedgePlan {
 /// The primary's ARMED message must reach the cluster lead before the standby is dispatched. The primary also starts at
 /// least `start_us` before the target time. Its network delay is ignored, because its prepare message arrives in
 /// advance.
-#[must_use]
 pub fn hedge_plan(inputs: &HedgeInputs) -> HedgePlan {
     let needs_us = inputs.standby_us + inputs.handover_us + HEDGE_TICK_US;
     let ahead_us = needs_us.max(inputs.standby_delay_us + CANCEL_MARGIN_US);

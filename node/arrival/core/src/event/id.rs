@@ -39,7 +39,6 @@ pub struct EventIdError {
 
 impl EventId {
     /// Creates an id from the time `at` and a random `nonce` supplied by the caller.
-    #[must_use]
     pub fn new(at: MeshTimeUs, nonce: &[u8; 32]) -> Self {
         let millis = u64::try_from(at.0.checked_div(1_000).unwrap_or(0)).unwrap_or(0).to_be_bytes();
         let hash = blake3::hash(nonce);
@@ -52,7 +51,6 @@ impl EventId {
 
     /// Returns the low 64 bits of the id, which are random. Nodes use them as a seed, so that all make the same random
     /// choice for this event.
-    #[must_use]
     pub const fn random_bits(self) -> u64 {
         u128::from_be_bytes(self.0) as u64
     }
@@ -60,7 +58,6 @@ impl EventId {
     /// Returns the debug span that names this event in log lines.
     ///
     /// The span has no parent, because a message about one event also runs the timers of other events.
-    #[must_use]
     pub fn span(self) -> Span {
         tracing::debug_span!(parent: None, "event", id = %self)
     }

@@ -35,7 +35,6 @@ pub struct EventKindError(String);
 
 impl EventKind {
     /// Returns the verb that represents this kind on the wire.
-    #[must_use]
     pub const fn verb(self) -> Verb {
         match self {
             Self::Cascade => Verb::Act,
@@ -45,14 +44,12 @@ impl EventKind {
     }
 
     /// Returns whether events of this kind make programs act.
-    #[must_use]
     pub const fn is_action(self) -> bool {
         matches!(self, Self::Cascade | Self::Broadcast)
     }
 
     /// Builds an unsigned event of this kind for `target`. `nonce` must be random. Sign the result with an operator
     /// key.
-    #[must_use]
     pub fn event(self, strategy: Strategy, target: TimeUs, payload: Vec<u8>, nonce: &[u8; 32]) -> Event {
         Event {
             id: EventId::new(target, nonce),

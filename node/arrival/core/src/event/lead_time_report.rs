@@ -53,7 +53,6 @@ pub struct LeadTimeReport {
 impl ClassLeadTime {
     /// Returns the expected number of on-time agents for `lead_us`, interpolating linearly between the values in
     /// [`HIT_GRID_MS`].
-    #[must_use]
     pub fn hits(&self, lead_us: i64) -> f64 {
         let lead_ms = lead_us as f64 / 1_000.0;
         let point = |at: usize| Some((f64::from(*HIT_GRID_MS.get(at)?), f64::from(*self.hits_milli.get(at)?)));
@@ -82,7 +81,6 @@ impl ClassLeadTime {
 
 impl LeadTimeReport {
     /// Creates an empty report.
-    #[must_use]
     pub fn empty(from: Scope, sent_at: MeshTimeUs) -> Self {
         Self { from, sent_at, classes: [ClassLeadTime::default(); 6], warm: 0, down: 0, locked: 0 }
     }
@@ -93,7 +91,6 @@ impl LeadTimeReport {
     }
 
     /// Returns the longest lead time that any selected class needs.
-    #[must_use]
     pub fn needed_us(&self, classes: ClassSet, strategy: Strategy) -> i64 {
         let of = |s: &ClassLeadTime| match strategy {
             Strategy::Hold | Strategy::AtOnce => s.hold_us,
@@ -103,13 +100,11 @@ impl LeadTimeReport {
     }
 
     /// Returns the number of agents in the selected classes.
-    #[must_use]
     pub fn agents(&self, classes: ClassSet) -> u32 {
         self.selected(classes).map(|s| s.agents).fold(0, u32::saturating_add)
     }
 
     /// Returns the number of live non-human agents. Warm-up waits until they have been measured.
-    #[must_use]
     pub fn machines_up(&self) -> u32 {
         self.agents(ClassSet::MACHINES).saturating_sub(self.down)
     }

@@ -63,7 +63,6 @@ pub enum UpMessage {
 
 impl UpMessage {
     /// Returns the subtree that the message describes.
-    #[must_use]
     pub fn child(&self) -> Scope {
         match self {
             Self::Aggregate(aggregate) | Self::Progress(aggregate) => aggregate.from,
@@ -72,7 +71,6 @@ impl UpMessage {
     }
 
     /// Returns the event that the message reports on, if any.
-    #[must_use]
     pub fn event(&self) -> Option<EventId> {
         match self {
             Self::Aggregate(counts) | Self::Progress(counts) => Some(counts.event),
@@ -252,7 +250,6 @@ impl AnswerBody {
     }
 
     /// Returns the event that the answer is about, or `None` for a probe answer.
-    #[must_use]
     pub const fn event(&self) -> Option<EventId> {
         match self {
             Self::Probe { .. } => None,

@@ -31,7 +31,6 @@ pub enum MissCause {
 ///
 /// If the agent was armed in time, the cause is the clock error or the wake-up delay, whichever is larger. If the clock
 /// error is unknown, the clock is assumed to be the cause.
-#[must_use]
 pub fn miss_cause(
     strategy: Strategy,
     conflict: bool,

@@ -69,7 +69,6 @@ pub enum MissReason {
 
 impl MissReason {
     /// Returns whether an agent with this reason certainly did not start its action.
-    #[must_use]
     pub const fn rules_out_start(self) -> bool {
         !matches!(self, Self::Conflict | Self::Failed | Self::NoAnswer)
     }
@@ -107,7 +106,6 @@ pub struct Miss {
 
 impl Miss {
     /// Creates a miss. Replaces control characters with spaces, and truncates the text to [`MAX_MISS_TEXT_BYTES`].
-    #[must_use]
     pub fn new(reason: MissReason, text: impl AsRef<str>) -> Self {
         let start = format!("{:.MAX_MISS_TEXT_BYTES$}", text.as_ref().trim());
         let mut line = plain_line(&start);
@@ -116,7 +114,6 @@ impl Miss {
     }
 
     /// Returns whether the text is short and printable. A miss from a peer may be neither.
-    #[must_use]
     pub fn is_clean(&self) -> bool {
         self.text.len() <= MAX_MISS_TEXT_BYTES && !self.text.contains(is_unprintable)
     }
@@ -193,7 +190,6 @@ pub struct AgentOutcome {
 
 impl AgentOutcome {
     /// Returns whether the agent reported that it started its action.
-    #[must_use]
     pub fn has_started(&self) -> bool {
         self.stage >= Stage::Started
     }

@@ -31,7 +31,6 @@ impl Default for ArrivalParams {
 
 impl ArrivalParams {
     /// Builds the parameters from the ledger's values, which are in parts per million and milliseconds.
-    #[must_use]
     pub fn from_ledger(arrival_p_ppm: u64, hold_margin_ms: u64) -> Self {
         Self {
             arm_probability: (arrival_p_ppm.min(999_999) as f64 / 1e6).max(0.5),
@@ -48,7 +47,6 @@ impl ArrivalParams {
 
     /// Returns the target probability that an agent is ARMED in time. It may be lower if the agent has a standby
     /// (`hedged`).
-    #[must_use]
     pub fn lead_probability(&self, hedged: bool) -> f64 {
         if hedged { self.arm_probability.min(HEDGED_ARM_PROBABILITY) } else { self.arm_probability }
     }

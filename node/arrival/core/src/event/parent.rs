@@ -87,7 +87,6 @@ pub struct ParentCounters {
 
 impl ParentCounters {
     /// Returns every counter with its name.
-    #[must_use]
     pub const fn rows(&self) -> [(&'static str, u64); 4] {
         [
             ("parent_repeated", self.repeated),
@@ -121,7 +120,6 @@ pub struct ParentMachine {
 
 impl ParentMachine {
     /// Creates the parent of `scope`: a sector for a coordinator, or [`Scope::Global`] for the orchestrator.
-    #[must_use]
     pub fn new(scope: Scope, params: ArrivalParams) -> Self {
         Self {
             scope,
@@ -141,7 +139,6 @@ impl ParentMachine {
     }
 
     /// Returns the current parameters.
-    #[must_use]
     pub fn params(&self) -> ArrivalParams {
         self.params
     }
@@ -330,7 +327,6 @@ impl ParentMachine {
     }
 
     /// Returns the time at which to call [`Self::poll`] next.
-    #[must_use]
     pub fn next_wakeup(&self) -> Option<MeshTimeUs> {
         let runs = self.runs.values().map(EventRun::next_wakeup);
         runs.chain(self.next_report()).min()
@@ -346,7 +342,6 @@ impl ParentMachine {
     }
 
     /// Computes the subtree's lead-time report from the children's reports and hop delays.
-    #[must_use]
     pub fn lead_time_report(&self, now: MeshTimeUs) -> LeadTimeReport {
         let mut sum = LeadTimeReport::empty(self.scope, now);
         for child in self.children.values() {
@@ -372,19 +367,16 @@ impl ParentMachine {
     }
 
     /// Returns the counters of dropped messages.
-    #[must_use]
     pub fn counters(&self) -> ParentCounters {
         self.counters
     }
 
     /// Returns whether `event` is in progress here.
-    #[must_use]
     pub fn is_in_progress(&self, event: EventId) -> bool {
         self.runs.contains_key(&event)
     }
 
     /// Returns the number of events in progress.
-    #[must_use]
     pub fn active(&self) -> usize {
         self.runs.len()
     }

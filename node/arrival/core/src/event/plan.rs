@@ -107,7 +107,6 @@ pub fn plan(
 
 impl PlanInputs {
     /// Returns the predicted fraction of enrolled agents that release on time with a lead time of `lead_us`.
-    #[must_use]
     pub fn predicted_hit(&self, report: &LeadTimeReport, lead_us: i64) -> f64 {
         let lead_us = lead_us.saturating_sub(self.slack_us.max(0)).max(0);
         let hits = report.selected(self.classes).map(|class| {

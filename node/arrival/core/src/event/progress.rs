@@ -18,7 +18,6 @@ const MIN_ANSWERED_PERCENT: u64 = 80;
 const MIN_INTERVAL_US: i64 = 50_000;
 
 /// Returns whether outstanding answers can no longer change the quorum decision.
-#[must_use]
 pub fn is_decided(counts: &TrinaryCounts) -> bool {
     let decision = decide(counts, &QuorumRates::default(), 0);
     matches!(decision, Ok(QuorumDecision::Proceed { .. } | QuorumDecision::ResolveConflicts))

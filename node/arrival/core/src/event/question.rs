@@ -28,7 +28,6 @@ impl QuestionKind {
     pub const ALL: [Self; 4] = [Self::ContextHash, Self::Class, Self::State, Self::Digest];
 
     /// Returns the name that appears in the first line of an event's payload.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::ContextHash => "context_hash",

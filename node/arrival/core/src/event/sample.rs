@@ -4,7 +4,6 @@ use mesh30k_ledger::types::AgentId;
 
 /// Samples up to `count` of `agents` without replacement and returns them in ascending order. The caller supplies a
 /// random `seed`.
-#[must_use]
 pub fn sample(agents: impl IntoIterator<Item = AgentId>, count: usize, seed: u64) -> Vec<AgentId> {
     let mut drawn: Vec<(u64, AgentId)> = agents.into_iter().map(|agent| (mix(seed ^ mix(agent.0)), agent)).collect();
     if let Some(last) = count.checked_sub(1).filter(|last| *last < drawn.len()) {

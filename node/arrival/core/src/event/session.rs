@@ -28,7 +28,6 @@ pub struct Session {
 
 impl Session {
     /// Creates a session for `key` that ends at `expires`, signed by `operator`.
-    #[must_use]
     pub fn grant(context: &ChainContext, operator: &SecretKey, key: PublicKey, expires: MeshTimeUs) -> Self {
         let by = operator.public();
         let hash = Self::signing_hash(context, by, key, expires);
@@ -36,7 +35,6 @@ impl Session {
     }
 
     /// Returns the hash that `operator` signs to grant a session.
-    #[must_use]
     pub fn signing_hash(context: &ChainContext, operator: PublicKey, key: PublicKey, expires: MeshTimeUs) -> Hash {
         signing_hash(Domain::EventSession, context, &codec::encode(&(operator, key, expires)))
     }

@@ -43,7 +43,6 @@ pub struct AgentSlot {
 
 impl AgentSlot {
     /// Creates the state for an agent that received its prepare message at `now`.
-    #[must_use]
     pub fn receive(strategy: Strategy, effects: bool, target: LocalTimeUs, now: LocalTimeUs) -> Self {
         Self { strategy, effects, may_release: true, target, received: now, armed: None, state: SlotState::Received }
     }
@@ -52,7 +51,6 @@ impl AgentSlot {
     ///
     /// A standby always holds its result until the target time, regardless of the event's strategy. If the event has
     /// side effects, the standby needs a [grant](Self::grant) to release (ADR 0008).
-    #[must_use]
     pub fn stand_by(effects: bool, target: LocalTimeUs, now: LocalTimeUs) -> Self {
         Self { may_release: !effects, ..Self::receive(Strategy::Hold, effects, target, now) }
     }
@@ -124,7 +122,6 @@ impl AgentSlot {
     }
 
     /// Returns the time at which to call [`Self::poll`] next, on the agent's clock.
-    #[must_use]
     pub fn next_wakeup(&self) -> Option<LocalTimeUs> {
         let waits = self.state == SlotState::Armed
             && self.strategy == Strategy::Hold
@@ -134,19 +131,16 @@ impl AgentSlot {
     }
 
     /// Returns the current state.
-    #[must_use]
     pub fn state(&self) -> SlotState {
         self.state
     }
 
     /// Returns the receive time of the prepare message.
-    #[must_use]
     pub fn received(&self) -> LocalTimeUs {
         self.received
     }
 
     /// Returns the time at which the work finished.
-    #[must_use]
     pub fn armed(&self) -> Option<LocalTimeUs> {
         self.armed
     }

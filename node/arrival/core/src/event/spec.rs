@@ -78,13 +78,11 @@ impl ClassSet {
     pub const ALL: Self = Self(0b11_1111);
 
     /// Creates a set of the given classes.
-    #[must_use]
     pub fn of(classes: &[AgentClass]) -> Self {
         Self(classes.iter().fold(0, |bits, class| bits | bit(*class)))
     }
 
     /// Returns whether the set contains `class`.
-    #[must_use]
     pub fn contains(self, class: AgentClass) -> bool {
         self.0 & bit(class) != 0
     }
@@ -99,7 +97,6 @@ pub const CLASSES: [AgentClass; 6] =
     [AgentClass::A, AgentClass::B, AgentClass::C, AgentClass::D, AgentClass::E, AgentClass::F];
 
 /// Returns the index of a class in all per-class tables.
-#[must_use]
 pub const fn class_index(class: AgentClass) -> usize {
     match class {
         AgentClass::A => 0,
@@ -228,9 +225,6 @@ pub enum InvalidEvent {
 
 impl Event {
     /// Validates every field.
-    ///
-    /// # Errors
-    /// Returns an error for the first invalid field.
     pub fn check(&self) -> Result<(), InvalidEvent> {
         if self.payload.len() > MAX_PAYLOAD_LEN {
             let bytes = self.payload.len() as u64;
@@ -293,7 +287,6 @@ impl Event {
     }
 
     /// Returns whether the event selects an agent with this id, class, capabilities and cluster.
-    #[must_use]
     pub fn selects(&self, agent: AgentId, class: AgentClass, capabilities: u64, cluster: ClusterId) -> bool {
         self.scope.covers(agent, cluster)
             && self.classes.contains(class)
@@ -302,25 +295,21 @@ impl Event {
     }
 
     /// Returns whether the event is a cascade or a broadcast. Only these make programs act.
-    #[must_use]
     pub const fn is_action(&self) -> bool {
         matches!(self.kind, Verb::Act | Verb::Record)
     }
 
     /// Returns the event's expiry time. Answers after this time no longer change the summary.
-    #[must_use]
     pub fn expires(&self) -> MeshTimeUs {
         self.target.plus_us(i64::from(self.ttl_ms).saturating_mul(1_000)).max(self.deadline)
     }
 
     /// Sets `origin` to the public key of `key` and signs the event.
-    #[must_use]
     pub fn sign(self, context: &ChainContext, key: &SecretKey) -> SignedEvent {
         self.sign_in(context, key, None)
     }
 
     /// Signs the event with a session key. `session` is the operator's authorisation for that key.
-    #[must_use]
     pub fn sign_by_session(self, context: &ChainContext, key: &SecretKey, session: Session) -> SignedEvent {
         self.sign_in(context, key, Some(session))
     }
@@ -332,7 +321,6 @@ impl Event {
     }
 
     /// Returns the hash that `origin` signs.
-    #[must_use]
     pub fn signing_hash(&self, context: &ChainContext) -> Hash {
         signing_hash(Domain::Event, context, &codec::encode(self))
     }
@@ -358,15 +346,11 @@ pub struct SignedEvent {
 
 impl SignedEvent {
     /// Returns the key that authorises the event: the operator that granted the session, or else the signer.
-    #[must_use]
     pub fn authority(&self) -> PublicKey {
         self.session.as_ref().map_or(self.event.origin, |session| session.operator)
     }
 
     /// Verifies the event, cheapest checks first: field limits, then chain and authorisation, then signatures.
-    ///
-    /// # Errors
-    /// Returns the first check that fails.
     pub fn verify(&self, context: &ChainContext, operators: &[PublicKey]) -> Result<(), InvalidEvent> {
         self.event.check()?;
         let expected = context_digest(context);

@@ -122,7 +122,6 @@ pub struct HostedAgents<H: Environment> {
 
 impl<H: Environment> HostedAgents<H> {
     /// Creates an empty host whose agents will run in `environment`.
-    #[must_use]
     pub fn new(host: NodeId, environment: H) -> Self {
         Self {
             host,
@@ -266,56 +265,47 @@ impl<H: Environment> HostedAgents<H> {
     }
 
     /// Returns the time at which to poll next, in true time.
-    #[must_use]
     pub fn next_wakeup_us(&self) -> Option<i64> {
         self.due.next_us().into_iter().chain(self.releases.next_us()).min()
     }
 
     /// Returns the next wake-up time during the period around the target time, in true time. Timers may be delayed by
     /// up to `together_us` so that they coalesce.
-    #[must_use]
     pub fn next_around_target_us(&self, together_us: i64) -> Option<i64> {
         let item_us = self.due.next_us().map(|due_us| due_us.saturating_add(together_us));
         item_us.into_iter().chain(self.releases.next_held_together_us(together_us)).min()
     }
 
     /// Returns whether the host has stored the event, and has not forgotten it yet.
-    #[must_use]
     pub fn is_staged(&self, event: EventId) -> bool {
         self.staged.contains_key(&event)
     }
 
     /// Returns the number of agents.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.agents.len()
     }
 
     /// Returns whether the host has no agents.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.agents.is_empty()
     }
 
     /// Returns the number of pending timers.
-    #[must_use]
     pub fn waiting(&self) -> usize {
         self.due.len().saturating_add(self.releases.len())
     }
 
-    #[must_use]
     pub fn counters(&self) -> HostedCounters {
         self.counters
     }
 
     /// Returns the true offset of the agent's clock at `now_us`. For the test harness only.
-    #[must_use]
     pub fn true_offset_us(&self, agent: AgentId, now_us: i64) -> Option<i64> {
         self.agents.get(&agent).map(|h| h.read(now_us, self.clock).0.saturating_sub(now_us))
     }
 
     /// Returns an agent's environment. For the test harness only.
-    #[must_use]
     pub fn agent_env(&self, agent: AgentId) -> Option<&H::AgentEnv> {
         self.agents.get(&agent).map(|h| &h.agent_env)
     }

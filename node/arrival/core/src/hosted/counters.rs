@@ -19,7 +19,6 @@ pub struct HostedCounters {
 
 impl HostedCounters {
     /// Returns every counter with its name.
-    #[must_use]
     pub const fn rows(&self) -> [(&'static str, u64); 6] {
         [
             ("agent_foreign", self.foreign),

@@ -44,13 +44,11 @@ pub struct HarnessRecord {
 
 impl HarnessRecord {
     /// Returns the true release time minus the target time, in microseconds.
-    #[must_use]
     pub fn release_error_us(&self) -> Option<i64> {
         self.released_us.map(|at| at.saturating_sub(self.target.0))
     }
 
     /// Returns the true arming time minus the target time, in microseconds.
-    #[must_use]
     pub fn armed_error_us(&self) -> Option<i64> {
         self.armed_us.map(|at| at.saturating_sub(self.target.0))
     }

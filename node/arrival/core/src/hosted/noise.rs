@@ -1,7 +1,6 @@
 //! Seeded noise: the same seed and labels give the same value on every machine and in any call order.
 
 /// Mixes a seed with three labels (splitmix64 finaliser).
-#[must_use]
 pub fn noise(seed: u64, a: u64, b: u64, c: u64) -> u64 {
     [a, b, c].into_iter().fold(mix(seed), |state, label| mix(state ^ mix(label)))
 }

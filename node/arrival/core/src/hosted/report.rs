@@ -48,7 +48,6 @@ pub enum ReportState {
 
 impl ReportState {
     /// Returns whether a report of this step must have a start time.
-    #[must_use]
     pub const fn requires_start(self) -> bool {
         matches!(self, Self::Started | Self::Done)
     }

@@ -77,15 +77,9 @@ pub enum Handler {
 /// What [`Subscribers`] needs from its host when a timer fires.
 pub trait AttachedAgents {
     /// Decides whether an agent may prepare now.
-    ///
-    /// # Errors
-    /// Returns the reason why it may not.
     fn admit(&self, event: EventId, agent: AgentId) -> Result<Handler, Miss>;
 
     /// Switches an agent to the event's context, and returns the time of the switch.
-    ///
-    /// # Errors
-    /// Returns the reason why the agent keeps its old context.
     fn switch(&self, event: EventId, agent: AgentId) -> Result<MeshTimeUs, Miss>;
 }
 
@@ -100,7 +94,6 @@ pub struct Subscribers {
 
 impl Subscribers {
     /// Creates the state of a host that started at `started_monotonic_us`.
-    #[must_use]
     pub fn new(started_monotonic_us: u64) -> Self {
         let outbox = Outbox { sessions: Sessions::default(), progress: Vec::new() };
         Self { started_monotonic_us, deliveries: BTreeMap::new(), limits: BTreeMap::new(), outbox }
@@ -222,13 +215,11 @@ impl Subscribers {
     }
 
     /// Returns whether any agent may still act in the event, or is acting.
-    #[must_use]
     pub fn is_active(&self, event: EventId) -> bool {
         self.deliveries.get(&event).is_some_and(Delivery::is_active)
     }
 
     /// Returns the time at which to call [`Self::poll`] next.
-    #[must_use]
     pub fn next_wakeup(&self) -> Option<MeshTimeUs> {
         self.deliveries.values().map(Delivery::next_wakeup).chain(self.outbox.sessions.next_wakeup()).min()
     }

@@ -129,7 +129,6 @@ impl Core {
     }
 
     /// Returns a non-final block that a peer has requested.
-    #[must_use]
     pub fn unfinal_block(&self, id: BlockId) -> Option<Block> {
         let executed = self.executed.iter().map(|executed| &executed.block);
         let candidates = self.agreements.candidates.iter().map(|candidate| &candidate.block);
@@ -137,7 +136,6 @@ impl Core {
     }
 
     /// Returns the lowest non-final height and the validators that take no part in its agreement, if it waits for them.
-    #[must_use]
     pub fn absent_validators(&self) -> Option<(Height, Vec<NodeId>)> {
         if !self.is_agreeing() {
             return None;

@@ -55,9 +55,6 @@ pub enum RecoverAloneError {
 }
 
 /// Returns whether `account_key` is the only operator key, and its account has the only seat.
-///
-/// # Errors
-/// Fails if the state cannot be read.
 pub fn is_sole_authority(state: &dyn StateRead, account_key: PublicKey) -> Result<bool, StateError> {
     Ok(query::operators(state)?.sole_authority(&query::validator_set(state)?) == Some(account_key))
 }
@@ -68,9 +65,6 @@ pub fn is_sole_authority(state: &dyn StateRead, account_key: PublicKey) -> Resul
 /// The blocks in a validator's Raft log become final first, because they may be final on other nodes. They are
 /// returned. Their votes bypass the sign log. This is safe, because the single write that stores them also ends their
 /// round. Blocks from the future are left out, and so is a block that ends the epoch.
-///
-/// # Errors
-/// Returns a [`RecoverAloneError`].
 pub fn recover_alone(
     store: &LedgerStore,
     me: NodeId,

@@ -47,7 +47,6 @@ pub struct SignedStatement {
 
 impl Statement {
     /// Returns the hash that the validator signs.
-    #[must_use]
     pub fn signing_hash(&self) -> Hash {
         signing_hash(Domain::RestartStatement, &self.context, &encode(self))
     }
@@ -55,7 +54,6 @@ impl Statement {
 
 impl SignedStatement {
     /// Returns whether a member of `validators` signed this statement and all votes in it.
-    #[must_use]
     pub fn is_signed_in(&self, validators: &ValidatorSet) -> bool {
         let said = &self.statement;
         let Some(seat) = validators.get(said.node) else { return false };

@@ -47,7 +47,6 @@ impl CarbonRange {
     }
 
     /// Returns the number of blocks in the range that the totals leave out, wholly or in part.
-    #[must_use]
     pub const fn missing_blocks(&self) -> u64 {
         self.next.0.saturating_sub(self.from.0).saturating_sub(self.counted_blocks)
     }
@@ -74,9 +73,6 @@ impl CarbonRange {
 
 impl LedgerStore {
     /// Adds one page of totals to `sums`, starting at block `from`. The caller holds [`Self::reading`].
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn carbon_page(&self, from: Height, sums: CarbonReport) -> Result<CarbonRange, StoreError> {
         let mut page = CarbonRange::new(from, sums);
         let mut rollups =

@@ -9,9 +9,6 @@ use super::{LedgerStore, POSITION_KEY, STATE_PAGE, block_key, corrupt};
 impl LedgerStore {
     /// Emits the encoded height of the last final block, and then pages with that block and the state after it.
     /// Blocks may be committed meanwhile.
-    ///
-    /// # Errors
-    /// Fails on a storage error, or if `emit` fails.
     pub fn copy_state<E: From<StoreError>>(&self, emit: &mut dyn FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let mut commit_lock = Some(self.reading());
         let height = self.final_tip()?.map_or(Height(0), |tip| tip.height);
@@ -31,9 +28,6 @@ impl LedgerStore {
     }
 
     /// Emits pages with all stored blocks and their indexes. No block may be committed after [`Self::copy_state`].
-    ///
-    /// # Errors
-    /// Fails on a storage error, or if `emit` fails.
     pub fn copy_history<E: From<StoreError>>(&self, emit: &mut dyn FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         copy_table(Table::Blocks, &|from, limit| self.kv.scan(Table::Blocks, from, None, limit), emit)
     }

@@ -62,9 +62,6 @@ impl Kept {
 
 impl LedgerStore {
     /// Returns the transaction at `index` of a final block with its outcome, also if only its receipt is left.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn executed(&self, height: Height, index: usize) -> Result<Option<(SignedTransaction, Outcome)>, StoreError> {
         match self.block(height)? {
             Some(stored) => Ok(stored.block.transactions.into_iter().zip(stored.outcomes).nth(index)),
@@ -74,9 +71,6 @@ impl LedgerStore {
 
     /// Returns the transactions of a final block with their outcomes. Of a pruned block, only those with a kept receipt
     /// are left.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn executed_in(&self, height: Height) -> Result<Vec<(SignedTransaction, Outcome)>, StoreError> {
         if let Some(stored) = self.block(height)? {
             return Ok(stored.block.transactions.into_iter().zip(stored.outcomes).collect());
@@ -92,9 +86,6 @@ impl LedgerStore {
     }
 
     /// Returns the receipt that is left of a pruned block. It lacks the validator-set changes.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn kept_receipt(&self, height: Height, index: usize) -> Result<Option<Receipt>, StoreError> {
         let Ok(index) = u32::try_from(index) else { return Ok(None) };
         let Some(bytes) = self.kv.get(Table::Blocks, &receipt_key(height, index))? else { return Ok(None) };
@@ -138,9 +129,6 @@ impl LedgerStore {
 
     /// Deletes some of the oldest entries of the largest share, if the kept history exceeds `bytes_max`. Returns
     /// `false` if there was nothing to do.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn trim_history(&self, bytes_max: u64) -> Result<bool, StoreError> {
         let mut sizes = self.kept_sizes()?;
         if share_to_trim(&sizes, bytes_max).is_none() {

@@ -51,15 +51,11 @@ impl LedgerStore {
     }
 
     /// Returns the value set by [`Self::with_retention`].
-    #[must_use]
     pub const fn retention_ms(&self) -> Option<u64> {
         self.retention_ms
     }
 
     /// Makes pruning keep the receipts in the history of these accounts. The choice is persistent.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn keep_history_of(&self, accounts: &BTreeSet<AccountId>) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         for account in accounts {
@@ -71,17 +67,11 @@ impl LedgerStore {
     }
 
     /// Records that a snapshot skips blocks, none of which is later than `until`.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn note_skipped(&self, until: TimeMs) -> Result<(), StoreError> {
         self.put_misc(SKIPPED_UNTIL_KEY, encode(&until))
     }
 
     /// Returns whether a final block with a time of `since` or later may have been pruned or skipped.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn may_lack_blocks_since(&self, since: TimeMs) -> Result<bool, StoreError> {
         let skipped = self.kv.get(Table::Misc, SKIPPED_UNTIL_KEY)?.map(|bytes| decode::<TimeMs>(&bytes, 64));
         let skipped = skipped.transpose().map_err(|error| corrupt("the time of the last snapshot", &error))?;
@@ -101,9 +91,6 @@ impl LedgerStore {
     }
 
     /// Returns the height below which blocks may have been pruned. It is 0 if pruning has not started.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn pruned_below(&self) -> Result<Height, StoreError> {
         let Some(bytes) = self.kv.get(Table::Misc, PRUNED_BELOW_KEY)? else { return Ok(Height(0)) };
         decode(&bytes, 64).map_err(|error| corrupt("the pruning height", &error))
@@ -111,9 +98,6 @@ impl LedgerStore {
 
     /// Atomically prunes one batch of blocks that are older than the retention, measured from the last final block,
     /// or that exceed the size limit. The receipts for the work of node `own` are kept. Returns `false` if there was nothing left to do.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn prune(&self, own: Option<NodeId>) -> Result<bool, StoreError> {
         let Some((retention_ms, tip)) = self.retention_ms.zip(self.final_tip()?) else { return Ok(false) };
         let mut surplus_bytes = self.stored_block_bytes()?.saturating_sub(self.retained_bytes_max);
@@ -159,7 +143,6 @@ impl LedgerStore {
 
     /// Returns by how many bytes the stored blocks and their indexes have grown since the store was opened, before
     /// compression.
-    #[must_use]
     pub fn growth_bytes(&self) -> i64 {
         self.growth_bytes.load(Ordering::Relaxed)
     }

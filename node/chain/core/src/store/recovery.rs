@@ -28,9 +28,6 @@ impl LedgerStore {
     }
 
     /// Returns the proof of the state after block `height`, from that block or from a snapshot of it.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn certified_state(&self, height: Height) -> Result<Option<(Certificate, Commitment)>, StoreError> {
         if let Some(stored) = self.block(height)? {
             return Ok(Some((stored.certificate, stored.commitment)));

@@ -14,9 +14,6 @@ const PAGE: usize = 1_024;
 
 impl LedgerStore {
     /// Stores the verified validator-set changes that accompany a downloaded state.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn store_set_changes(&self, validator_set_changes: &[ValidatorSetChange]) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         for handover in validator_set_changes {
@@ -26,9 +23,6 @@ impl LedgerStore {
     }
 
     /// Returns all validator-set changes known to this node, oldest first.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn validator_set_changes(&self) -> Result<Vec<ValidatorSetChange>, StoreError> {
         let mut all: Vec<ValidatorSetChange> = Vec::new();
         loop {
@@ -43,9 +37,6 @@ impl LedgerStore {
 
     /// Returns the validator-set changes after the given epoch and round, oldest first. Returns at most `limit`, and
     /// may return fewer even if more exist.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn set_changes_after(
         &self,
         place: (Epoch, Round),
@@ -58,9 +49,6 @@ impl LedgerStore {
 
     /// Returns the last two validator-set changes up to the given epoch and round, oldest first. They suffice to
     /// [resume](mesh30k_ledger::authority::Authority::resume) verification from there.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
     pub fn last_set_changes(&self, place: (Epoch, Round)) -> Result<Vec<ValidatorSetChange>, StoreError> {
         let mut end = [set_change_key(place).as_slice(), &[0]].concat();
         let mut last = Vec::new();

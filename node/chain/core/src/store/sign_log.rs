@@ -12,18 +12,12 @@ use crate::fence::Fence;
 
 impl LedgerStore {
     /// Returns the fence that keeps this node from signing, if there is one.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn fence(&self) -> Result<Option<Fence>, StoreError> {
         let Some(stored) = self.kv.get(Table::Misc, FENCE_KEY)? else { return Ok(None) };
         decode(&stored, 1).map(Some).map_err(|error| corrupt("the fence", &error))
     }
 
     /// Sets or lifts the fence. A node starts a new sign log after a fence, so the caller deletes the old one.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn set_fence(&self, fence: Option<Fence>) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         match fence {
@@ -34,9 +28,6 @@ impl LedgerStore {
     }
 
     /// Returns what the sign log of validator `me` must contain, given the last final block `tip`.
-    ///
-    /// # Errors
-    /// Fails on a storage error.
     pub fn expected_sign_log(&self, me: NodeId, tip: &FinalTip) -> Result<SignLogExpectation, StoreError> {
         if !self.has_signed()? {
             return Ok(SignLogExpectation::Fresh { first_epoch: Epoch(0) });

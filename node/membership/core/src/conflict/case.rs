@@ -116,31 +116,26 @@ impl Case {
         Hash::of(&encode(&(&self.conflict, &self.resolution)))
     }
 
-    #[must_use]
     pub fn verdict(&self) -> Option<ConflictDecision> {
         self.resolution.as_ref().map(|resolution| resolution.decision)
     }
 
     /// Returns `true` if the case awaits review by an operator.
-    #[must_use]
     pub const fn is_open(&self) -> bool {
         self.resolution.is_none()
     }
 
     /// Returns `true` if the case keeps its agent in quarantine.
-    #[must_use]
     pub fn quarantines(&self) -> bool {
         self.verdict() == Some(ConflictDecision::Upheld) && self.conflict.observation.warrants_quarantine()
     }
 
     /// Returns `true` if the case is resolved and does not quarantine its agent.
-    #[must_use]
     pub fn is_closed(&self) -> bool {
         !self.is_open() && !self.quarantines()
     }
 
     /// Returns the state as a single word, for display.
-    #[must_use]
     pub fn state(&self) -> &'static str {
         match self.verdict() {
             None => "open",
@@ -153,7 +148,6 @@ impl Case {
 
     /// Returns the sort key for listings. Open cases come first, sorted by priority and then oldest first. Quarantining
     /// cases come next and closed cases last. Both groups are sorted newest first.
-    #[must_use]
     pub fn rank(&self) -> impl Ord + use<> {
         let queued = self.is_open().then_some((Reverse(self.conflict.observation.priority()), self.conflict.at));
         (!self.is_open(), queued, self.is_closed(), Reverse(self.conflict.at), self.number)
@@ -163,9 +157,6 @@ impl Case {
     ///
     /// A case only moves forward, from open to quarantined to closed. A replayed command therefore cannot undo a later
     /// one.
-    ///
-    /// # Errors
-    /// Returns a [`ResolveError`] if the transition or the operator's reason is invalid.
     pub fn admits(&self, resolution: &Resolution) -> Result<(), ResolveError> {
         if let Decider::Operator { reason, .. } = &resolution.by
             && !(1..=MAX_REASON_BYTES).contains(&reason.len())

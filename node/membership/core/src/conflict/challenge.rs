@@ -27,13 +27,11 @@ pub struct SignedChallengeResponse {
 }
 
 impl ChallengeResponse {
-    #[must_use]
     pub fn is_wrong(&self) -> bool {
         self.digest != Hash::of(self.input.as_bytes())
     }
 
     /// Signs the evidence with the host's key.
-    #[must_use]
     pub fn sign(self, chain: &ChainContext, key: &SecretKey) -> SignedChallengeResponse {
         SignedChallengeResponse { response: self, signature: key.sign(self.signing_hash(chain).as_bytes()) }
     }
@@ -45,7 +43,6 @@ impl ChallengeResponse {
 
 impl SignedChallengeResponse {
     /// Returns `true` if `key` signed this evidence for this chain.
-    #[must_use]
     pub fn is_signed_by(&self, key: &PublicKey, chain: &ChainContext) -> bool {
         verify(key, self.response.signing_hash(chain).as_bytes(), &self.signature)
     }

@@ -14,7 +14,6 @@ pub struct ContextPoll {
 }
 
 impl ContextPoll {
-    #[must_use]
     pub const fn is_won(self) -> bool {
         self.agreeing > self.differing
     }

@@ -60,7 +60,6 @@ pub struct Intake {
 
 impl Intake {
     /// Builds the summary from the log.
-    #[must_use]
     pub fn new(log: &ConflictLog, now: TimeMs) -> Self {
         let mut intake = Self::default();
         for case in log.cases() {
@@ -100,7 +99,6 @@ impl Intake {
     }
 
     /// Returns `true` if a context reload may lift this agent's quarantine.
-    #[must_use]
     pub fn may_reload(&self, agent: AgentId) -> bool {
         let allowed = if self.relapses < MAX_RELAPSES { MAX_RELOADS } else { 1 };
         self.wrong_contexts.get(&agent).is_none_or(|times| *times <= allowed)

@@ -74,7 +74,6 @@ pub struct ConflictLog {
 }
 
 impl ConflictRecord {
-    #[must_use]
     pub fn hash(&self) -> Hash {
         Hash::derive("mesh30k conflict record v1", &[&encode(self)])
     }
@@ -112,7 +111,6 @@ impl ConflictCounts {
 
 impl Quarantine {
     /// Returns a copy if the set changed after log position `known`.
-    #[must_use]
     pub fn after(&self, known: FencingToken) -> Option<Self> {
         (self.since > known).then(|| self.clone())
     }
@@ -159,7 +157,6 @@ impl ConflictLog {
     }
 
     /// Returns whether this log has a case of another log, in that state or a later one.
-    #[must_use]
     pub fn covers(&self, other: &Case) -> bool {
         let own = self.known.get(&Hash::of(&encode(&other.conflict))).and_then(|number| self.case(*number));
         own.is_some_and(|own| own.is_closed() || other.is_open() || own.verdict() == other.verdict())
@@ -171,7 +168,6 @@ impl ConflictLog {
     }
 
     /// Returns the current state of a case, unless it has been pruned.
-    #[must_use]
     pub fn case(&self, number: u64) -> Option<&Case> {
         self.records.get(self.newest.get(&number)?).map(|record| &record.case)
     }
@@ -183,7 +179,6 @@ impl ConflictLog {
 
     /// Returns `true` if the receipt's task was already re-executed for this kind of accusation. The output claimed by
     /// the reporter is not compared.
-    #[must_use]
     pub fn has_run(&self, observation: &Observation) -> bool {
         let charge = |it: &Observation| it.receipt().map(|receipt| (it.kind(), receipt.report));
         let mut run = self.cases().filter(|case| matches!(case.conflict.finding, Finding::Ran(_)));
@@ -197,17 +192,14 @@ impl ConflictLog {
     }
 
     /// Returns the hash of the newest record, which commits to all earlier ones. Zero if the log is empty.
-    #[must_use]
     pub fn head(&self) -> Hash {
         self.records.last_key_value().map_or(Hash::ZERO, |(_, record)| record.hash())
     }
 
-    #[must_use]
     pub const fn quarantine(&self) -> &Quarantine {
         &self.quarantine
     }
 
-    #[must_use]
     pub const fn counts(&self) -> ConflictCounts {
         self.counts
     }

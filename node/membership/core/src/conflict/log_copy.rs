@@ -35,7 +35,6 @@ impl LogCopy {
     }
 
     /// Returns the records that `generation` has yet to inherit, oldest first.
-    #[must_use]
     pub fn pending(&self, generation: u32) -> Vec<Case> {
         let history: &[Case] = if generation > self.generation { &self.history } else { &[] };
         let mut seen = BTreeSet::new();
@@ -52,14 +51,12 @@ impl LogCopy {
     }
 
     /// Returns the encoding, preceded by its checksum.
-    #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let body = encode(self);
         [Hash::of(&body).0.as_slice(), body.as_slice()].concat()
     }
 
     /// Decodes the output of [`Self::to_bytes`]. Returns `None` if it is damaged.
-    #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (checksum, body) = bytes.split_first_chunk::<32>()?;
         if Hash::of(body).0 == *checksum { decode(body, body.len()).ok() } else { None }

@@ -32,7 +32,6 @@ pub enum Observation {
 }
 
 impl Observation {
-    #[must_use]
     pub const fn kind(&self) -> ConflictKind {
         match self {
             Self::Digest { .. } | Self::Repeat { .. } => ConflictKind::DataContradiction,
@@ -43,7 +42,6 @@ impl Observation {
     }
 
     /// Returns the priority, from 1 to [`URGENT`].
-    #[must_use]
     pub const fn priority(&self) -> u8 {
         match self {
             Self::Failure { .. } => 1,
@@ -57,7 +55,6 @@ impl Observation {
     /// Returns `true` if the agent is quarantined when this observation is upheld.
     ///
     /// Task failures are exempt because any requester can cause one with a bad input.
-    #[must_use]
     pub const fn warrants_quarantine(&self) -> bool {
         !matches!(self, Self::Failure { .. })
     }
@@ -66,7 +63,6 @@ impl Observation {
         matches!(self, Self::Digest { said, .. } if said.len() > MAX_STORED_ANSWER_BYTES)
     }
 
-    #[must_use]
     pub fn receipt(&self) -> Option<&TaskReceipt> {
         match self {
             Self::Repeat { receipt, .. } | Self::Output { receipt, .. } => Some(receipt),

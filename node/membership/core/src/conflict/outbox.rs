@@ -55,14 +55,12 @@ pub struct Outbox {
 
 impl Suspicion {
     /// Creates a suspicion without an attached task.
-    #[must_use]
     pub const fn new(agent: AgentId, observation: Observation) -> Self {
         Self { agent, observation, work: None }
     }
 
     /// Returns `true` if the report is self-consistent and describes a conflict. Returns `false` for the answer of an
     /// attached agent, because such answers are not reproducible.
-    #[must_use]
     pub fn is_coherent(&self) -> bool {
         let (Observation::Repeat { receipt, expected: other } | Observation::Output { receipt, found: other }) =
             &self.observation
@@ -120,7 +118,6 @@ impl Outbox {
 }
 
 impl ReportKind {
-    #[must_use]
     pub const fn max_suspicions(self) -> usize {
         match self {
             Self::Batch => 64,

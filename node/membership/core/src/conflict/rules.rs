@@ -54,7 +54,6 @@ pub enum Rule {
 
 impl Conflict {
     /// Returns the decision of the automatic rules, or `None` if an operator must decide.
-    #[must_use]
     pub fn ruling(&self) -> Option<(ConflictDecision, Rule)> {
         let (holds, rule) = match (&self.observation, &self.finding) {
             (Observation::Failure { .. }, Finding::Admitted) => (true, Rule::Provenance),
@@ -76,13 +75,11 @@ impl Conflict {
     }
 
     /// Returns a sort key for severity. Of several conflicts, the most severe is reported to the operator.
-    #[must_use]
     pub fn severity(&self) -> impl Ord + use<> {
         (!matches!(self.ruling(), Some((ConflictDecision::Dismissed, _))), self.observation.priority())
     }
 
     /// Returns `true` if the automatic rules quarantine the agent.
-    #[must_use]
     pub fn convicts(&self) -> bool {
         self.observation.warrants_quarantine() && matches!(self.ruling(), Some((ConflictDecision::Upheld, _)))
     }

@@ -22,7 +22,6 @@ pub struct FreezeView {
 
 impl FreezeView {
     /// Creates a snapshot of `active`. See the fields for `last_command` and `version`.
-    #[must_use]
     pub fn new(active: ActiveFreezes, last_command: Option<(TxId, MeshTimeUs)>, version: u64) -> Self {
         Self { active: Arc::new(active), policy: Arc::default(), last_command, version }
     }
@@ -34,25 +33,21 @@ impl FreezeView {
     }
 
     /// Returns the safety policy at the last final block.
-    #[must_use]
     pub fn policy(&self) -> &Policy {
         &self.policy
     }
 
     /// Returns `true` if the agent must not work at `now`: it is frozen, or the policy denies it or its skill.
-    #[must_use]
     pub fn is_stopped(&self, agent: AgentId, capabilities: Capabilities, cluster: ClusterId, now: MeshTimeUs) -> bool {
         self.is_frozen(agent, cluster, now) || self.policy.of_agent(agent, capabilities).is_some()
     }
 
     /// Returns the active freezes, so that task placement can skip frozen agents.
-    #[must_use]
     pub fn active(&self) -> &ActiveFreezes {
         &self.active
     }
 
     /// Returns `true` if the agent is frozen at `now`, directly or through its cluster, its sector or the whole mesh.
-    #[must_use]
     pub fn is_frozen(&self, agent: AgentId, cluster: ClusterId, now: MeshTimeUs) -> bool {
         self.active.is_frozen(agent, cluster, now)
     }
@@ -61,7 +56,6 @@ impl FreezeView {
     ///
     /// For an agent scope, this checks only the agent and global scopes. Use [`Self::is_frozen`] to also check the
     /// agent's cluster and sector.
-    #[must_use]
     pub fn covers(&self, scope: Scope, now: MeshTimeUs) -> bool {
         let cluster_in = |cluster: ClusterId| [Scope::Cluster(cluster), Scope::Sector(cluster.sector)];
         let wider = match scope {
@@ -73,7 +67,6 @@ impl FreezeView {
     }
 
     /// Returns all freezes active at `now`.
-    #[must_use]
     pub fn list(&self, now: MeshTimeUs) -> Vec<FreezeRecord> {
         self.active.list(now)
     }

@@ -57,7 +57,6 @@ pub struct BreakerStatus {
 }
 
 impl BreakerStatus {
-    #[must_use]
     pub const fn state(&self) -> BreakerState {
         use BreakerCause::{Cascade, Failures, OpenSectors, ProbePassed, Recovered, Reset, TrialFailed, TrialPassed};
         match self.cause {

@@ -39,7 +39,6 @@ pub struct HealthBulletin {
 
 impl HealthBulletin {
     /// Summarises a hub's view. The public fields are left empty.
-    #[must_use]
     pub fn of(view: &HealthView) -> Self {
         let mut breakers = Vec::from_iter(view.breakers.clone());
         breakers.sort_by_key(|(_, status)| status.state() == BreakerState::Closed);
@@ -57,20 +56,17 @@ impl HealthBulletin {
     }
 
     /// Returns whether the lists are within the limits that an honest hub observes.
-    #[must_use]
     pub fn is_bounded(&self) -> bool {
         self.down.len().max(self.slow.len()) <= LISTED_MAX
             && self.breakers.len().max(self.silent.len()).max(self.terms.len()) <= SCOPES_MAX
     }
 
     /// Returns the hash by which a node names the bulletin that it already has.
-    #[must_use]
     pub fn hash(&self) -> Hash {
         Hash::of(&encode(self))
     }
 
     /// Returns whether this bulletin should replace `last`, which was published `age_us` ago.
-    #[must_use]
     pub fn replaces(&self, last: &Self, age_us: i64) -> bool {
         let bytes = i64::try_from(encode(self).len().saturating_sub(SMALL_BYTES)).unwrap_or(i64::MAX);
         !self.restricts_like(last)
@@ -79,7 +75,6 @@ impl HealthBulletin {
     }
 
     /// Returns whether both have the same mode, breaker states and silent sectors.
-    #[must_use]
     pub fn restricts_like(&self, other: &Self) -> bool {
         let mut scopes = self.breakers.keys().chain(other.breakers.keys());
         (self.mode, &self.silent) == (other.mode, &other.silent)
@@ -103,7 +98,6 @@ impl HealthBulletin {
     }
 
     /// Returns an ordinary node's health view.
-    #[must_use]
     pub fn view(&self, now: TimeUs, rules: &HealthRules, orders: &BreakerOverrides) -> HealthView {
         let mut slow: BTreeMap<SectorId, BTreeSet<AgentId>> = BTreeMap::new();
         for (sector, agent) in &self.slow {

@@ -20,7 +20,6 @@ pub struct ContextWatch(BTreeMap<(AgentId, Hash), MeshTimeUs>);
 impl ContextPoll {
     /// Counts the agreeing and differing hosts. `expected` is the coordinator's own context hash. A host agrees if any
     /// of its agents reports that hash.
-    #[must_use]
     pub fn of(view: &SectorView, coordinator: NodeId, expected: Hash, now: MeshTimeUs) -> Self {
         let mut votes = BTreeMap::from([(coordinator, true)]);
         for record in present(view, now) {

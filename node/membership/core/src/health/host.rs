@@ -35,7 +35,6 @@ pub enum ProbeOutcome {
 impl ProbeOutcome {
     /// Derives the outcome from the witnesses' reports. `reached` has one entry per responding witness, and `possible`
     /// is the number of nodes eligible as witnesses.
-    #[must_use]
     pub fn of_witnesses(reached: &[bool], possible: usize) -> Self {
         if reached.contains(&true) {
             Self::AnswersOthers

@@ -75,7 +75,6 @@ impl MeshMonitor {
     }
 
     /// Returns the last report from a sector.
-    #[must_use]
     pub fn last(&self, sector: SectorId) -> Option<&SectorHealth> {
         self.sectors.get(&sector)?.health.as_ref()
     }

@@ -59,7 +59,6 @@ pub struct Demand {
 impl Demand {
     /// Describes a verified event. An event that one operator signs in another operator's session counts as signed by
     /// both.
-    #[must_use]
     pub fn of_event(signed: &SignedEvent, agents: u64, is_mesh_wide: bool, operators: &[PublicKey]) -> Self {
         let origin = signed.event.origin;
         let operators = match &signed.session {
@@ -73,7 +72,6 @@ impl Demand {
 
 impl Mode {
     /// Returns a short description of this mode's restrictions.
-    #[must_use]
     pub const fn restriction(self) -> &'static str {
         match self {
             Self::Full => "no restrictions",

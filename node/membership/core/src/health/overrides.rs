@@ -103,18 +103,15 @@ impl BreakerOverrides {
     }
 
     /// Returns the current command for a scope.
-    #[must_use]
     pub fn get(&self, scope: Scope) -> Option<&SignedCommand<BreakerCommand>> {
         self.0.get(&scope)
     }
 
-    #[must_use]
     pub fn all(&self) -> Vec<SignedCommand<BreakerCommand>> {
         self.0.values().cloned().collect()
     }
 
     /// Returns a hash for comparing sets between nodes, or `None` if the set is empty.
-    #[must_use]
     pub fn digest(&self) -> Option<Hash> {
         (!self.0.is_empty()).then(|| Hash::of(&encode(&self.0)))
     }

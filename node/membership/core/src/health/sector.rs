@@ -64,7 +64,6 @@ impl SectorHealth {
 
     /// Returns `true` if this report differs significantly from `published`. Such a change is published before the next
     /// regular summary.
-    #[must_use]
     pub fn is_changed(&self, published: &Self) -> bool {
         (&self.unseen, &self.absent, &self.breakers, self.orders)
             != (&published.unseen, &published.absent, &published.breakers, published.orders)
@@ -87,7 +86,6 @@ pub struct SectorMonitor {
 
 impl SectorMonitor {
     /// Creates a monitor that resumes from the sector's `last` known health report.
-    #[must_use]
     pub fn resume(now: TimeUs, view: &SectorView, last: &SectorHealth) -> Self {
         let hosts = view.hosts().map(|(host, heartbeat)| {
             (host, HostMonitor::new(now, *heartbeat, last.down.contains(&host), last.unsteady.contains(&host)))

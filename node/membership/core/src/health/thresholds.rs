@@ -19,9 +19,6 @@ pub struct Thresholds {
 
 impl Thresholds {
     /// Reads the thresholds from the ledger's governance parameters.
-    ///
-    /// # Errors
-    /// Returns an error if the ledger state cannot be read.
     pub fn read(state: &dyn StateRead) -> Result<Self, StateError> {
         let voted = query::parameters(state)?;
         let count = |parameter| usize::try_from(voted.get(parameter)).unwrap_or(usize::MAX);

@@ -73,7 +73,6 @@ impl HealthView {
     }
 
     /// Returns the breaker that blocks all events for a cluster, if any.
-    #[must_use]
     pub fn isolation(&self, cluster: ClusterId) -> Option<Restricted> {
         self.route(Scope::Cluster(cluster), TRIAL_ONE_IN).err()
     }
@@ -82,7 +81,6 @@ impl HealthView {
     ///
     /// Only such a breaker refuses tasks and model calls. One that failures have opened says nothing about
     /// the hosts that are still up.
-    #[must_use]
     pub fn manual_isolation(&self, cluster: ClusterId) -> Option<Restricted> {
         let mut scopes = [Scope::Sector(cluster.sector), Scope::Cluster(cluster)].into_iter();
         let scope = scopes.find(|scope| self.manual_overrides.contains_key(scope))?;
@@ -90,7 +88,6 @@ impl HealthView {
     }
 
     /// Returns the state of one breaker, ignoring the breakers of enclosing scopes.
-    #[must_use]
     pub fn state(&self, scope: Scope) -> BreakerState {
         if self.manual_overrides.contains_key(&scope) {
             return BreakerState::Open;
@@ -99,14 +96,12 @@ impl HealthView {
     }
 
     /// Returns the scopes whose breakers are not closed.
-    #[must_use]
     pub fn tripped(&self) -> BTreeSet<Scope> {
         let known = self.breakers.keys().chain(self.manual_overrides.keys()).copied();
         known.filter(|scope| self.state(*scope) != BreakerState::Closed).collect()
     }
 
     /// Returns `true` if the agent is slow or its host is down. Such an agent gets work only as a last resort.
-    #[must_use]
     pub fn avoids(&self, sector: SectorId, host: NodeId, agent: AgentId) -> bool {
         self.down.contains(&host) || self.slow.get(&sector).is_some_and(|slow| slow.contains(&agent))
     }

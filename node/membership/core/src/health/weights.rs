@@ -33,7 +33,6 @@ pub struct HostWeights(BTreeMap<SectorId, BTreeMap<NodeId, u32>>);
 impl HostWeights {
     /// Computes the weights. `unproven_agents_max` is the agent limit for hosts without a service history on the
     /// ledger. Pass 0 if the mesh does not require a service history.
-    #[must_use]
     pub fn take(hosts: &[LedgerHostRecord], unproven_agents_max: u32) -> Self {
         let is_public = unproven_agents_max > 0;
         let mut bonded = Self::default();

@@ -35,7 +35,6 @@ pub enum AggregatorAction {
 
 /// Returns whether an aggregator could have forwarded these batches. Check this before their signatures, because one
 /// message has room for thousands of copies of a batch.
-#[must_use]
 pub fn is_plausible_forward(batches: &[SignedHostBatch]) -> bool {
     let mut hosts = BTreeSet::new();
     batches.len() <= MAX_ENTRY_BATCHES && batches.iter().all(|signed| hosts.insert(signed.batch.host))
@@ -60,7 +59,6 @@ pub struct HeartbeatAggregator {
 
 impl HeartbeatAggregator {
     /// Creates an aggregator without hosts.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -112,7 +110,6 @@ impl HeartbeatAggregator {
     }
 
     /// Returns the time at which [`Self::poll`] next has an action.
-    #[must_use]
     pub fn next_wakeup(&self) -> MeshTimeUs {
         let watched = self.hosts.values().filter(|heard| !heard.suspected && !heard.left);
         let suspicion = watched.map(|heard| heard.last.plus_us(SUSPECT_AFTER_US)).min();
@@ -121,7 +118,6 @@ impl HeartbeatAggregator {
     }
 
     /// Returns the earliest time at which queued batches may be forwarded, or `None` if none are queued.
-    #[must_use]
     pub fn next_update(&self) -> Option<MeshTimeUs> {
         (self.pending.len() > 0).then(|| self.next_forward())
     }
@@ -132,7 +128,6 @@ impl HeartbeatAggregator {
     }
 
     /// Returns the number of batches dropped because the host was not assigned to this node or the queue was full.
-    #[must_use]
     pub const fn dropped(&self) -> u64 {
         self.foreign.saturating_add(self.pending.dropped)
     }

@@ -53,7 +53,6 @@ pub struct AgentReport {
 impl AgentReport {
     /// Returns the initial report for an unmeasured agent. The agent is active, its delays are zero, and its
     /// reliability is unknown.
-    #[must_use]
     pub fn unmeasured(agent: AgentId) -> Self {
         Self {
             agent,
@@ -174,7 +173,6 @@ impl HostBatch {
     ///
     /// The receiver's ledger may lag, so a full batch may include one more registration. A delta gets a smaller
     /// allowance, because the sector's snapshot keeps many of them. The host's next batch repeats a dropped delta.
-    #[must_use]
     pub fn has_plausible_size(&self, registered_agents: usize) -> bool {
         let extra = if self.kind == BatchKind::Full { MAX_AGENTS_PER_BATCH } else { EXTRA_DELTA_REPORTS_MAX };
         self.reports.len() <= registered_agents.saturating_add(extra)
@@ -207,14 +205,12 @@ impl HostBatch {
     }
 
     /// Signs the batch with the host's key.
-    #[must_use]
     pub fn sign(self, context: &ChainContext, secret: &SecretKey) -> SignedHostBatch {
         let signature = secret.sign(&self.signing_hash(context).0);
         SignedHostBatch { batch: self, signature }
     }
 
     /// Returns the agents reported in this batch.
-    #[must_use]
     pub fn agents(&self) -> BTreeSet<AgentId> {
         self.reports.iter().map(|report| report.agent).collect()
     }
@@ -226,9 +222,6 @@ impl HostBatch {
 
 impl SignedHostBatch {
     /// Validates the content, then verifies the signature against the host's key from the ledger.
-    ///
-    /// # Errors
-    /// Returns a [`BatchError`] if the content or the signature is invalid.
     pub fn verify(self, context: &ChainContext, host_key: &PublicKey) -> Result<VerifiedBatch, BatchError> {
         self.batch.check()?;
         if !keys::verify(host_key, &self.batch.signing_hash(context).0, &self.signature) {
@@ -257,13 +250,11 @@ impl VerifiedBatch {
         Ok(Self(signed))
     }
 
-    #[must_use]
     pub const fn batch(&self) -> &HostBatch {
         &self.0.batch
     }
 
     /// Returns the batch with its signature.
-    #[must_use]
     pub fn into_signed(self) -> SignedHostBatch {
         self.0
     }

@@ -23,7 +23,6 @@ pub struct Coalescer {
 }
 
 impl Coalescer {
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -43,7 +42,6 @@ impl Coalescer {
     }
 
     /// Returns the time at which [`Self::poll`] next has an entry, or `None` if no batch is queued.
-    #[must_use]
     pub fn next_wakeup(&self) -> Option<MeshTimeUs> {
         (self.pending.len() > 0).then(|| self.next_entry.unwrap_or(MeshTimeUs(i64::MIN)))
     }
@@ -60,13 +58,11 @@ impl Coalescer {
     }
 
     /// Returns the number of queued batches.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.pending.len()
     }
 
     /// Returns `true` if no batch is queued.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.pending.len() == 0
     }

@@ -51,7 +51,6 @@ pub struct HeartbeatSender {
 ///
 /// A huge number would exhaust the host's numbers. The limit grows faster than a host counts, so a host that was pushed
 /// to the limit still accepts its own later numbers, also after a restart.
-#[must_use]
 pub fn is_plausible_sequence(sequence: u64, now: MeshTimeUs) -> bool {
     sequence <= now.to_ms().0.saturating_add(SEQUENCE_AHEAD_MAX)
 }
@@ -61,7 +60,6 @@ impl HeartbeatSender {
     ///
     /// Sequence numbers must increase across restarts. Pass the Unix time in milliseconds, which grows faster than the
     /// number of batches.
-    #[must_use]
     pub const fn new(host: NodeId, last_sequence: u64) -> Self {
         Self {
             host,
@@ -116,7 +114,6 @@ impl HeartbeatSender {
     }
 
     /// Returns the time at which [`Self::poll`] next has a batch.
-    #[must_use]
     pub fn next_wakeup(&self) -> MeshTimeUs {
         let gap_us = if self.jumped { MIN_HEARTBEAT_GAP_US } else { HEARTBEAT_INTERVAL_US };
         self.last_sent.map_or(MeshTimeUs(i64::MIN), |last| last.plus_us(gap_us))

@@ -54,7 +54,6 @@ pub enum StoreError {
 
 impl StoreError {
     /// Returns `true` if the host must send a full batch before more deltas are accepted.
-    #[must_use]
     pub const fn needs_full(&self) -> bool {
         matches!(self, Self::Gap { .. } | Self::TooManyBatches { .. })
     }
@@ -102,7 +101,6 @@ impl HostBatches {
 }
 
 impl BatchStore {
-    #[must_use]
     pub const fn new() -> Self {
         Self { hosts: BTreeMap::new() }
     }
@@ -176,7 +174,6 @@ impl BatchStore {
     }
 
     /// Returns the stored batches committed after `position`, in log order.
-    #[must_use]
     pub fn since(&self, position: FencingToken) -> Vec<Arc<CommittedBatch>> {
         let all = self.hosts.values().flat_map(|host| host.live.values());
         let mut batches: Vec<_> = all.filter(|batch| batch.position > position).cloned().collect();
@@ -185,13 +182,11 @@ impl BatchStore {
     }
 
     /// Returns the sequence number of the newest batch of `host`, or 0 if there is none.
-    #[must_use]
     pub fn newest_sequence(&self, host: NodeId) -> u64 {
         self.hosts.get(&host).map_or(0, HostBatches::newest_sequence)
     }
 
     /// Returns the newest batch of `host`.
-    #[must_use]
     pub fn newest(&self, host: NodeId) -> Option<&SignedHostBatch> {
         self.hosts.get(&host)?.live.last_key_value().map(|(_, committed)| &committed.signed)
     }
@@ -202,7 +197,6 @@ impl BatchStore {
     }
 
     /// Returns the newest report by `host` for `agent`, with the timestamp and sequence number of its batch.
-    #[must_use]
     pub fn report(&self, host: NodeId, agent: AgentId) -> Option<(&AgentReport, Hlc, u64)> {
         let host = self.hosts.get(&host)?;
         let sequence = host.newest.get(&agent)?;
@@ -212,13 +206,11 @@ impl BatchStore {
     }
 
     /// Returns the number of stored batches.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.hosts.values().fold(0, |sum, host| sum.saturating_add(host.live.len()))
     }
 
     /// Returns `true` if the store is empty.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.hosts.is_empty()
     }

@@ -26,7 +26,6 @@ pub struct ConfirmedFeed {
 
 impl ConfirmedFeed {
     /// Creates the state of node `me` before its first poll.
-    #[must_use]
     pub fn new(me: NodeId) -> Self {
         Self { me, leases: LeaseTable::new(), quarantine: Quarantine::default() }
     }
@@ -75,7 +74,6 @@ impl ConfirmedFeed {
     }
 
     /// Returns `polled` with the confirmed leases and quarantine in place of its own.
-    #[must_use]
     pub fn applied_to(&self, polled: &SectorFeed) -> SectorFeed {
         let mut feed = polled.clone();
         feed.leases.clone_from(&self.leases);

@@ -24,7 +24,6 @@ const SCAN_EVERY_US: i64 = 1_000_000;
 const EARLY_SUMMARIES_BURST: i64 = 3;
 
 /// Returns the interval between a coordinator's summaries in a mesh of `sectors` sectors.
-#[must_use]
 pub fn summary_period_us(sectors: usize) -> i64 {
     i64::try_from(sectors).unwrap_or(i64::MAX).saturating_mul(SUMMARY_PER_SECTOR_US).max(SUMMARY_EVERY_US)
 }
@@ -79,7 +78,6 @@ pub struct SectorCoordinator {
 
 impl SectorCoordinator {
     /// Creates the state machine for a voter of `sector`. It is idle until the voter is elected.
-    #[must_use]
     pub fn new(sector: SectorId) -> Self {
         Self {
             sector,
@@ -145,7 +143,6 @@ impl SectorCoordinator {
     }
 
     /// Returns the Raft term in which this node is the leader, or `None` if it is not the leader.
-    #[must_use]
     pub const fn term(&self) -> Option<u64> {
         self.term
     }
@@ -245,7 +242,6 @@ impl SectorCoordinator {
     }
 
     /// Returns the next deadline for calling [`Self::poll`], or `None` while this node is not the leader.
-    #[must_use]
     pub fn next_wakeup(&self, state: &SectorState, now: MeshTimeUs) -> Option<MeshTimeUs> {
         self.term?;
         let news = (state.applied() > self.published).then_some(self.next_update);

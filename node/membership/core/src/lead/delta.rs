@@ -33,7 +33,6 @@ pub struct SectorDelta {
 
 impl SectorDelta {
     /// Returns the changes in `state` after `from`.
-    #[must_use]
     pub fn of(state: &SectorState, from: FencingToken) -> Self {
         Self {
             sector: state.sector(),
@@ -46,13 +45,11 @@ impl SectorDelta {
     }
 
     /// Returns `true` if the delta contains no changes.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.batches.is_empty() && self.leases.is_empty() && self.quarantine.is_none()
     }
 
     /// Returns the canonical encoding.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(self)
     }

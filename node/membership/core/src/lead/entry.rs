@@ -50,7 +50,6 @@ pub enum SectorEffect {
 
 impl SectorEntry {
     /// Returns the canonical encoding.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(self)
     }

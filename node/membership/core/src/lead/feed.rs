@@ -50,7 +50,6 @@ pub struct SectorNews {
 
 impl SectorNews {
     /// Returns what `host` lacks of a hub's state. Without a cursor, that is everything.
-    #[must_use]
     pub fn after(
         cursor: Option<FeedCursor>,
         host: NodeId,
@@ -70,7 +69,6 @@ impl SectorNews {
 
     /// Returns whether the hub should answer now. Offline hosts, and commits after the first, are reported with the
     /// next lease renewal.
-    #[must_use]
     pub fn is_urgent(&self, cursor: Option<FeedCursor>) -> bool {
         cursor.is_none_or(|cursor| self.committed > 0 && !cursor.is_committed)
             || !self.leases.is_empty()
@@ -102,13 +100,11 @@ pub struct SectorFeed {
 
 impl SectorFeed {
     /// Creates the state before the first answer of `hub`.
-    #[must_use]
     pub fn new(hub: NodeId) -> Self {
         Self { hub: Some(hub), ..Self::default() }
     }
 
     /// Returns the cursor for the next poll of the same hub.
-    #[must_use]
     pub fn cursor(&self) -> FeedCursor {
         FeedCursor {
             leases: self.received,
@@ -119,19 +115,16 @@ impl SectorFeed {
     }
 
     /// Returns the highest fencing token of any lease.
-    #[must_use]
     pub fn newest_lease(&self) -> FencingToken {
         self.leases.iter().map(|lease| lease.fencing).max().unwrap_or(FencingToken::NONE)
     }
 
     /// Returns the offline hosts. The list is empty if the feed is stale.
-    #[must_use]
     pub fn gone(&self, now: MeshTimeUs) -> Vec<GoneHost> {
         if now.since_us(self.heard) < GONE_VALID_US { self.gone.values().copied().collect() } else { Vec::new() }
     }
 
     /// Returns whether this state lacks the newest lease or the quarantine of `other`.
-    #[must_use]
     pub fn lags(&self, other: &Self) -> bool {
         self.newest_lease() < other.newest_lease() || self.quarantine.since < other.quarantine.since
     }
@@ -139,7 +132,6 @@ impl SectorFeed {
     /// Returns whether this state must not replace `current`, because it is older and all its leases have ended.
     ///
     /// A hub with a valid lease is never behind, so a false fencing token in `current` cannot exclude it.
-    #[must_use]
     pub fn is_behind(&self, current: &Self, now: MeshTimeUs) -> bool {
         self.newest_lease() < current.newest_lease()
             && self.leases.iter().all(|lease| lease.until <= now)

@@ -130,7 +130,6 @@ impl Lease {
     ///
     /// This is the cluster lead until the lease ends. After a short margin, it is the deputy for one more lease
     /// duration.
-    #[must_use]
     pub fn holder(&self, now: MeshTimeUs) -> Option<(NodeId, Tenure)> {
         if now < self.from {
             return None;
@@ -147,7 +146,6 @@ impl Lease {
     }
 
     /// Returns the next time after `now` at which [`Self::holder`] may change.
-    #[must_use]
     pub fn next_change(&self, now: MeshTimeUs) -> Option<MeshTimeUs> {
         let takes_over = self.until.plus_us(DEPUTY_MARGIN_US);
         let ends = takes_over.plus_us(self.until.since_us(self.from));

@@ -64,7 +64,6 @@ fn since_granted_us(lease: &Lease, now: MeshTimeUs) -> i64 {
 
 impl LeaseManager {
     /// Creates a manager without clusters.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -140,7 +139,6 @@ impl LeaseManager {
     }
 
     /// Returns the next deadline for calling [`Self::decide`].
-    #[must_use]
     pub fn next_wakeup(&self, leases: &LeaseTable, now: MeshTimeUs) -> Option<MeshTimeUs> {
         let due = self.clusters.keys().map(|cluster| {
             let waits = self.proposed.get(cluster).filter(|(at, _)| *at == leases.fencing(*cluster));

@@ -45,7 +45,6 @@ pub struct PeriodDigestError {
 }
 
 /// Returns the Merkle root over all stored batches of a registry, in log order.
-#[must_use]
 pub fn registry_root(batches: &BatchStore) -> Hash {
     let leaf = |batch: &std::sync::Arc<crate::heartbeat::CommittedBatch>| Hash::of(&codec::encode(&**batch));
     merkle::root(&batches.since(crate::fencing::FencingToken::NONE).iter().map(leaf).collect::<Vec<_>>())
@@ -53,7 +52,6 @@ pub fn registry_root(batches: &BatchStore) -> Hash {
 
 impl PeriodDigests {
     /// Creates the state before the first entry.
-    #[must_use]
     pub const fn new() -> Self {
         Self { running: None, kept: Vec::new() }
     }
@@ -74,7 +72,6 @@ impl PeriodDigests {
     }
 
     /// Returns the digest of a period, if it is still kept.
-    #[must_use]
     pub fn of(&self, period: u64) -> Option<PeriodDigest> {
         self.kept.iter().find(|seal| seal.period == period).copied()
     }
@@ -97,7 +94,6 @@ fn decided_in(grant: &LeaseGrant) -> Option<u64> {
 }
 
 /// Returns the time at which a period ends.
-#[must_use]
 pub const fn end_of_period(period: u64) -> TimeMs {
     TimeMs(period.saturating_add(1).saturating_mul(PERIOD_MS))
 }

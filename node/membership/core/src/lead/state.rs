@@ -64,7 +64,6 @@ struct Snapshot {
 
 impl SectorState {
     /// Creates the state before the first entry.
-    #[must_use]
     pub fn new(sector: SectorId) -> Self {
         Self {
             sector,
@@ -134,41 +133,34 @@ impl SectorState {
         }
     }
 
-    #[must_use]
     pub const fn sector(&self) -> SectorId {
         self.sector
     }
 
     /// Returns the position of the last applied entry.
-    #[must_use]
     pub const fn applied(&self) -> FencingToken {
         self.applied
     }
 
     /// Returns the store of current heartbeat batches.
-    #[must_use]
     pub const fn batches(&self) -> &BatchStore {
         &self.batches
     }
 
-    #[must_use]
     pub const fn leases(&self) -> &LeaseTable {
         &self.leases
     }
 
-    #[must_use]
     pub const fn conflicts(&self) -> &ConflictLog {
         &self.conflicts
     }
 
     /// Returns the digest of a period, or `None` if the period has not ended or its digest is no longer kept.
-    #[must_use]
     pub fn seal(&self, period: u64) -> Option<PeriodDigest> {
         self.seals.of(period)
     }
 
     /// Encodes the state. Equal states produce identical bytes.
-    #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
         codec::encode(&Snapshot {
             sector: self.sector,

@@ -18,7 +18,6 @@ pub struct LeaseTable {
 }
 
 impl LeaseTable {
-    #[must_use]
     pub const fn new() -> Self {
         Self { leases: BTreeMap::new() }
     }
@@ -88,7 +87,6 @@ impl LeaseTable {
     }
 
     /// Returns the node that may act for `cluster` at `now`.
-    #[must_use]
     pub fn holder(&self, cluster: ClusterId, now: MeshTimeUs) -> Option<(NodeId, Tenure)> {
         self.leases.get(&cluster)?.holder(now)
     }
@@ -100,7 +98,6 @@ impl LeaseTable {
     }
 
     /// Returns the newest lease of `cluster`.
-    #[must_use]
     pub fn get(&self, cluster: ClusterId) -> Option<&Lease> {
         self.leases.get(&cluster)
     }
@@ -111,13 +108,11 @@ impl LeaseTable {
     }
 
     /// Returns the newest fencing token of `cluster`.
-    #[must_use]
     pub fn fencing(&self, cluster: ClusterId) -> FencingToken {
         self.leases.get(&cluster).map_or(FencingToken::NONE, |lease| lease.fencing)
     }
 
     /// Returns the next time at which any cluster's lease holder changes, assuming that no lease is renewed.
-    #[must_use]
     pub fn next_change(&self, now: MeshTimeUs) -> Option<MeshTimeUs> {
         self.leases.values().filter_map(|lease| lease.next_change(now)).min()
     }

@@ -41,7 +41,6 @@ impl Breadth {
     }
 
     /// Returns the next step, or `None` if the search already covers everything.
-    #[must_use]
     pub const fn wider(self) -> Option<Self> {
         match self {
             Self::Narrow => Some(Self::Medium),
@@ -52,7 +51,6 @@ impl Breadth {
     }
 
     /// Returns the maximum number of sectors to ask.
-    #[must_use]
     pub const fn sectors_max(self) -> u32 {
         match self {
             Self::Narrow => 3,
@@ -63,7 +61,6 @@ impl Breadth {
     }
 
     /// Returns the maximum number of hosts that one sector returns.
-    #[must_use]
     pub const fn hosts_max(self) -> u32 {
         if matches!(self, Self::Exhaustive) { u32::MAX } else { HOSTS_PER_SECTOR }
     }

@@ -103,13 +103,11 @@ impl<'a> Iterator for Found<'a> {
 
 impl RegistryView {
     /// Returns the agents that match `query`, best first.
-    #[must_use]
     pub fn find(&self, query: &Query, now: MeshTimeUs) -> Vec<Arc<Record>> {
         self.find_where(query, now, |_| true)
     }
 
     /// Returns the agents that match `query` and pass `accept`, best first.
-    #[must_use]
     pub fn find_where(&self, query: &Query, now: MeshTimeUs, accept: impl Fn(&Record) -> bool) -> Vec<Arc<Record>> {
         let sectors = self.sectors().filter(|view| {
             query.sector.is_none_or(|sector| sector == view.sector)

@@ -57,7 +57,6 @@ pub struct Trend {
 
 impl Trend {
     /// Returns the change of the five-minute mean relative to the daily mean, in ppm. Positive means slower.
-    #[must_use]
     pub fn change_ppm(&self) -> Option<i64> {
         let now = i128::from(self.now_us?);
         let day = i128::from(self.day_us?);
@@ -109,7 +108,6 @@ impl Default for History {
 
 impl History {
     /// Creates an empty history.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -129,7 +127,6 @@ impl History {
     }
 
     /// Returns the periods that have reports, oldest first. Omits periods that have left the window by `minute`.
-    #[must_use]
     pub fn periods(&self, resolution: Resolution, minute: u32) -> Vec<Period> {
         match resolution {
             Resolution::Hour => self.hour.periods(minute, 1),
@@ -139,7 +136,6 @@ impl History {
     }
 
     /// Returns the means over the last five minutes, hour, day and week, as of `minute`.
-    #[must_use]
     pub fn trend(&self, minute: u32) -> Trend {
         let hour = self.periods(Resolution::Hour, minute);
         let latest: Vec<Period> =

@@ -22,13 +22,11 @@ pub struct NameFilter {
 
 impl NameFilter {
     /// Returns `false` only if `name` is not in the set.
-    #[must_use]
     pub fn may_contain(&self, name: AgentName) -> bool {
         self.is_saturated || self.fingerprints.contains(&fingerprint(name))
     }
 
     /// Returns whether this filter matches every name that `other` matches.
-    #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         self.is_saturated || !other.is_saturated && other.fingerprints.is_subset(&self.fingerprints)
     }

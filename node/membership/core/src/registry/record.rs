@@ -66,13 +66,11 @@ pub struct Record {
 
 impl Record {
     /// Returns whether this is only an id that awaits reuse, because its program was detached.
-    #[must_use]
     pub const fn is_vacant(&self) -> bool {
         self.capabilities.contains(Capabilities::ATTACHED) && self.name.is_none()
     }
 
     /// Joins a ledger registration with the host's report.
-    #[must_use]
     pub fn new(registration: &AgentRegistration, report: &AgentReport, last_heartbeat: Hlc, version: u64) -> Self {
         let z_us = report.impedance.z_us();
         let score = score(z_us, registration.class);
@@ -104,7 +102,6 @@ impl Record {
     }
 
     /// Returns the reliability by which the agent is ranked: the measured one, or else the prior.
-    #[must_use]
     pub const fn expected_reliability_ppm(&self) -> u32 {
         match self.reliability_ppm {
             Some(ppm) => ppm,

@@ -30,7 +30,6 @@ pub struct Search {
 
 impl Search {
     /// Returns the matching agents in `registry`, best first.
-    #[must_use]
     pub fn matches(&self, registry: &RegistryView, now: MeshTimeUs) -> Vec<Arc<Record>> {
         registry.find_where(&Query { n: usize::MAX, ..self.query.clone() }, now, |record| {
             (self.name.is_none() || self.name == record.name)
@@ -41,7 +40,6 @@ impl Search {
     /// Returns the hosts for which `view` needs no second opinion: those with a match and a current heartbeat.
     ///
     /// A voter can replay an old heartbeat, so an offline match counts only in a search for offline agents.
-    #[must_use]
     pub fn confirmed_hosts(&self, view: &Arc<SectorView>, now: MeshTimeUs) -> BTreeSet<NodeId> {
         let wants_offline = self.query.state == Some(AgentState::Offline);
         let matches = self.matches(&RegistryView::new().with_sector(Arc::clone(view)), now);
@@ -53,7 +51,6 @@ impl Search {
     ///
     /// Only a summary can rule a sector out. Sectors with active agents come first: `own`, and then the others with a
     /// chance that grows with their number of active agents. A lower limit gives a prefix of the same order.
-    #[must_use]
     pub fn choose_sectors<'a>(
         &self,
         sectors: impl IntoIterator<Item = (SectorId, Option<&'a SectorSummary>)>,
@@ -78,7 +75,6 @@ impl Search {
     ///
     /// The hosts are drawn for `requester`. They report their own speed, so Sybil hosts could take every place that went to
     /// the fastest.
-    #[must_use]
     pub fn choose_hosts(
         &self,
         registry: &RegistryView,
@@ -106,7 +102,6 @@ impl Search {
 }
 
 /// Returns the place of a host or sector in the requester's own pseudo-random order, using the SplitMix64 finaliser.
-#[must_use]
 pub const fn draw(requester: NodeId, item: u64) -> u64 {
     let mixed = requester.0.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(item);
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -42,7 +42,6 @@ pub struct Registry {
 
 impl Registry {
     /// Creates an empty registry.
-    #[must_use]
     pub fn new(sector: SectorId) -> Self {
         Self {
             registrations: BTreeMap::new(),
@@ -54,19 +53,16 @@ impl Registry {
     }
 
     /// Returns the current view. Clone the `Arc` to keep an immutable snapshot.
-    #[must_use]
     pub const fn view(&self) -> &Arc<SectorView> {
         &self.view
     }
 
     /// Returns the log position up to which the registry is complete.
-    #[must_use]
     pub fn version(&self) -> FencingToken {
         self.view.version
     }
 
     /// Returns the underlying batch store.
-    #[must_use]
     pub const fn batches(&self) -> &BatchStore {
         &self.batches
     }
@@ -83,7 +79,6 @@ impl Registry {
         self.view = Arc::new(self.rebuilt(self.view.version));
     }
 
-    #[must_use]
     pub const fn quarantine(&self) -> &Quarantine {
         &self.quarantine
     }
@@ -155,7 +150,6 @@ impl Registry {
     }
 
     /// Returns the stored batches committed after `from`, for sending to other nodes.
-    #[must_use]
     pub fn since(&self, from: FencingToken) -> Vec<Arc<CommittedBatch>> {
         self.batches.since(from)
     }

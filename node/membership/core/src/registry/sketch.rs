@@ -23,7 +23,6 @@ pub struct LogSketch {
 }
 
 impl LogSketch {
-    #[must_use]
     pub const fn new() -> Self {
         Self { buckets: BTreeMap::new() }
     }
@@ -43,14 +42,12 @@ impl LogSketch {
     }
 
     /// Returns the number of recorded values.
-    #[must_use]
     pub fn count(&self) -> u64 {
         self.buckets.values().fold(0, |sum, n| sum.saturating_add(u64::from(*n)))
     }
 
     /// Returns the value at quantile `q_ppm` (nearest rank; 950,000 is p95), accurate to [`SKETCH_RELATIVE_ERROR_PPM`].
     /// Returns `None` if the sketch is empty.
-    #[must_use]
     pub fn quantile(&self, q_ppm: u32) -> Option<u64> {
         let wanted = u128::from(self.count()).saturating_mul(u128::from(q_ppm)).div_ceil(u128::from(PPM)).max(1);
         let mut seen = 0_u128;
@@ -65,7 +62,6 @@ impl LogSketch {
 
     /// Returns `true` if all bucket indexes are in range and all counts are non-zero. Use this to validate sketches
     /// from peers.
-    #[must_use]
     pub fn is_well_formed(&self) -> bool {
         self.buckets.last_key_value().is_none_or(|(bucket, _)| *bucket <= bucket_of(u64::MAX))
             && self.buckets.values().all(|n| *n > 0)

@@ -134,19 +134,16 @@ impl Summary {
     }
 
     /// Returns the mean score of the machines, rounded down.
-    #[must_use]
     pub fn mean_score(&self) -> Option<u64> {
         self.score_sum.checked_div(u64::from(self.machines))
     }
 
     /// Returns the median impedance of the machines.
-    #[must_use]
     pub fn z_p50_us(&self) -> Option<u64> {
         self.z_us.quantile(500_000)
     }
 
     /// Returns the 95th percentile of the machines' impedance.
-    #[must_use]
     pub fn z_p95_us(&self) -> Option<u64> {
         self.z_us.quantile(950_000)
     }
@@ -176,7 +173,6 @@ pub struct SectorSummary {
 
 impl SectorSummary {
     /// Returns the merged summary of all clusters.
-    #[must_use]
     pub fn total(&self) -> Summary {
         let mut total = Summary::default();
         for cluster in self.clusters.values() {
@@ -186,13 +182,11 @@ impl SectorSummary {
     }
 
     /// Returns the union of the capabilities of all online agents.
-    #[must_use]
     pub fn capabilities(&self) -> Capabilities {
         self.clusters.values().fold(Capabilities(0), |union, cluster| union.union(cluster.capabilities))
     }
 
     /// Returns `true` if this summary supersedes `other`.
-    #[must_use]
     pub fn is_newer_than(&self, other: &Self) -> bool {
         (self.version, self.at) > (other.version, other.at)
     }

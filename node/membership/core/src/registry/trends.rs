@@ -28,14 +28,12 @@ struct Kept {
 }
 
 /// Converts a mesh time to minutes since its epoch.
-#[must_use]
 pub fn minute_of(now: MeshTimeUs) -> u32 {
     u32::try_from(now.0.checked_div(HISTORY_STEP_US).unwrap_or(0).max(0)).unwrap_or(u32::MAX)
 }
 
 impl Trends {
     /// Creates an empty set of histories.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -70,20 +68,17 @@ impl Trends {
     }
 
     /// Returns the history of an agent.
-    #[must_use]
     pub fn agent(&self, agent: AgentId) -> Option<&History> {
         self.sectors.values().find_map(|kept| kept.agents.get(&agent)).map(AsRef::as_ref)
     }
 
     /// Returns the history of a sector. `mean_us` tracks the median impedance of the sector's agents, and `worst_us`
     /// their 95th percentile.
-    #[must_use]
     pub fn sector(&self, sector: SectorId) -> Option<&History> {
         self.sectors.get(&sector).map(|kept| &kept.whole)
     }
 
     /// Returns the number of agents that have a history.
-    #[must_use]
     pub const fn agents(&self) -> usize {
         self.agents
     }

@@ -33,7 +33,6 @@ pub struct HostHeartbeat {
 
 impl HostHeartbeat {
     /// Returns `true` if the host has neither left nor timed out at `now`. A postdated heartbeat does not count.
-    #[must_use]
     pub const fn is_live(&self, now: MeshTimeUs) -> bool {
         !self.left && now.since_us(self.last_heartbeat.wall).saturating_abs() < AGENT_OFFLINE_AFTER_US
     }
@@ -74,7 +73,6 @@ pub struct RegistryView {
 
 impl SectorView {
     /// Creates an empty view of a sector.
-    #[must_use]
     pub fn empty(sector: SectorId) -> Self {
         Self {
             sector,
@@ -88,19 +86,16 @@ impl SectorView {
         }
     }
 
-    #[must_use]
     pub const fn sector(&self) -> SectorId {
         self.sector
     }
 
     /// Returns the log position that this view reflects.
-    #[must_use]
     pub const fn version(&self) -> FencingToken {
         self.version
     }
 
     /// Returns the record of an agent.
-    #[must_use]
     pub fn get(&self, agent: AgentId) -> Option<&Arc<Record>> {
         self.records.get(self.membership.slot(agent)?)
     }
@@ -111,7 +106,6 @@ impl SectorView {
     }
 
     /// Returns the last heartbeat of `host`.
-    #[must_use]
     pub fn host(&self, host: NodeId) -> Option<&HostHeartbeat> {
         self.hosts.get(self.host_index(host)?).map(|(_, heartbeat)| heartbeat)
     }
@@ -123,7 +117,6 @@ impl SectorView {
 
     /// Returns the hosts that have left or timed out at `now`, sorted by id. Hosts that never sent a heartbeat are not
     /// included.
-    #[must_use]
     pub fn gone(&self, now: MeshTimeUs) -> Vec<GoneHost> {
         let silent = self.hosts().filter(|(_, heartbeat)| !heartbeat.is_live(now));
         let mut gone: BTreeMap<NodeId, GoneHost> = silent
@@ -140,7 +133,6 @@ impl SectorView {
     }
 
     /// Returns an agent's state at `now`: offline if its host has left or timed out, otherwise the state in `record`.
-    #[must_use]
     pub fn state(&self, record: &Record, now: MeshTimeUs) -> AgentState {
         if self.host(record.host).is_some_and(|heartbeat| heartbeat.is_live(now)) {
             record.state
@@ -181,7 +173,6 @@ impl SectorView {
     }
 
     /// Returns what a summary tells searches: the names of all agents, and the capabilities of those online at `now`.
-    #[must_use]
     pub fn advertised(&self, now: MeshTimeUs) -> (NameFilter, Capabilities) {
         let online = self.with_states(now).filter(|(_, state)| *state != AgentState::Offline);
         let capabilities = online.fold(Capabilities(0), |union, (record, _)| union.union(record.capabilities));
@@ -189,7 +180,6 @@ impl SectorView {
     }
 
     /// Returns the statistics of each cluster at `now`, keyed by cluster index.
-    #[must_use]
     pub fn cluster_summaries(&self, now: MeshTimeUs) -> BTreeMap<u32, Summary> {
         let mut clusters: BTreeMap<u32, Summary> = BTreeMap::new();
         for (record, state) in self.with_states(now) {
@@ -202,7 +192,6 @@ impl SectorView {
     }
 
     /// Returns the statistics of the sector at `now`.
-    #[must_use]
     pub fn summary(&self, now: MeshTimeUs) -> Summary {
         let mut sum = Summary::default();
         for (record, state) in self.with_states(now) {
@@ -217,7 +206,6 @@ impl SectorView {
 
 impl RegistryView {
     /// Creates a view without sectors.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -246,7 +234,6 @@ impl RegistryView {
     }
 
     /// Returns the view of one sector.
-    #[must_use]
     pub fn sector(&self, sector: SectorId) -> Option<&Arc<SectorView>> {
         self.sectors.get(&sector)
     }
@@ -257,20 +244,17 @@ impl RegistryView {
     }
 
     /// Looks up an agent in all sectors.
-    #[must_use]
     pub fn get(&self, agent: AgentId) -> Option<&Arc<Record>> {
         self.places.of(agent).find_map(|sector| self.sectors.get(&sector)?.get(agent))
     }
 
     /// Returns the state of an agent at `now`.
-    #[must_use]
     pub fn state(&self, agent: AgentId, now: MeshTimeUs) -> Option<AgentState> {
         let record = self.get(agent)?;
         self.sectors.get(&record.cluster.sector).map(|sector| sector.state(record, now))
     }
 
     /// Returns the statistics of all sectors in this view at `now`.
-    #[must_use]
     pub fn summary(&self, now: MeshTimeUs) -> Summary {
         let mut sum = Summary::default();
         for sector in self.sectors.values() {

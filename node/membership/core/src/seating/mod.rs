@@ -70,7 +70,6 @@ impl SeatPlanner {
     }
 
     /// Returns the new validators in ascending order, or `None` if the set should stay. All of them are online.
-    #[must_use]
     pub fn plan(&self, now: TimeMs) -> Option<Vec<NodeId>> {
         let mut eligible: Vec<_> = self.members.values().filter(|(it, _)| it.is_online && !it.is_leaving).collect();
         eligible.retain(|(it, since)| it.is_validator || now.since_ms(*since) >= SETTLE_MS);
@@ -97,7 +96,6 @@ impl SeatPlanner {
     }
 
     /// Returns whether another validator's plan is as good as this node's own. The two may choose different spares.
-    #[must_use]
     pub fn approves(&self, now: TimeMs, proposed: &[NodeId]) -> bool {
         let Some(own) = self.plan(now) else { return false };
         let kept = |plan: &[NodeId]| self.validators().filter(|(it, _)| plan.contains(&it.node)).count();
@@ -131,7 +129,6 @@ impl SeatPlanner {
 
 /// Returns the online members whose loss would stop the mesh: the validators of a bare majority, and the only member
 /// that can relay for the others. The `non_voting` members are online, but cannot vote.
-#[must_use]
 pub fn must_stay(members: &[Candidate], non_voting: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let online = || members.iter().filter(|member| member.is_online);
     let seats = members.iter().filter(|member| member.is_validator).count();

@@ -14,7 +14,6 @@ pub struct Share {
 
 impl Share {
     /// Creates the ratio `part` / `whole`.
-    #[must_use]
     pub fn new(part: impl Into<u64>, whole: impl Into<u64>) -> Self {
         Self { part: part.into(), whole: whole.into() }
     }

@@ -53,7 +53,6 @@ pub struct LastEvent {
 impl DispatchedEvent {
     /// Starts tracking an event. `sent_at` is the time at which the orchestrator sent it. Returns `None` if the event
     /// asks no agent to act.
-    #[must_use]
     pub fn new(event: &Event, sent_at: TimeUs) -> Option<Self> {
         let is_scheduled = event.target.since_us(sent_at) > SCHEDULED_ABOVE_US;
         // Only an event that selects programs names its orchestrator. They may all be in other sectors.
@@ -93,7 +92,6 @@ impl DispatchedEvent {
 
     /// Computes the outcome from the event's first summary, so responses after the deadline count as misses. Returns
     /// `None` if no agent was enrolled.
-    #[must_use]
     pub fn outcome(self, now: TimeUs, tally: &Tally) -> Option<EventOutcome> {
         let states = without_failures(tally);
         let enrolled = states.enrolled();

@@ -145,7 +145,6 @@ impl SliHistory {
     }
 
     /// Returns the data for a window that ends at `now`.
-    #[must_use]
     pub fn excerpt(&self, now: TimeUs, window: Window) -> SliExcerpt {
         let (by, kept) = match window {
             Window::Total | Window::Each(Granularity::Hour) => (Granularity::Hour, &self.hours),

@@ -56,7 +56,6 @@ impl Sli {
         Self::SectorRecovery,
     ];
 
-    #[must_use]
     pub const fn target(self) -> Target {
         match self {
             Self::Quorum => Target::AtLeastPpm(990_000),
@@ -72,7 +71,6 @@ impl Sli {
 
     /// Returns the SLI's value, in the unit of its SLO, and the number of samples. Returns `None` if there is no data.
     /// Ratios are rounded towards the worse value.
-    #[must_use]
     pub fn read(self, counts: &Counts) -> Option<(u64, u64)> {
         let p95 = |sketch: &LogSketch| Some((sketch.quantile(P95_PPM)?, sketch.count()));
         let share = |Share { part, whole }| {

@@ -28,7 +28,6 @@ impl AvailabilitySample {
     ///
     /// Frozen agents are excluded, because they are idle on purpose. So are detached agents. An agent whose program
     /// has died counts as unavailable. If a host `may_be_absent`, its offline agents and its recoveries are excluded.
-    #[must_use]
     pub fn of(view: &SectorView, down: &BTreeSet<NodeId>, may_be_absent: impl Fn(NodeId) -> bool, now: TimeUs) -> Self {
         let mut agents = Share::default();
         for record in view.iter() {
@@ -56,7 +55,6 @@ pub struct UptimeMeter {
 
 impl UptimeMeter {
     /// Creates a meter that starts at `now`.
-    #[must_use]
     pub const fn new(now: TimeUs) -> Self {
         Self { counted_until: now, gone_since: BTreeMap::new() }
     }

@@ -19,7 +19,6 @@ pub use regression::{DAYS_NEEDED, Regression};
 pub use suggestion::Suggestion;
 
 /// Returns a metric's value in `counts`. Without data, both the value and the number of samples are 0.
-#[must_use]
 pub fn measure(metric: Metric, counts: &Counts) -> Measurement {
     let sli = match metric {
         Metric::ArrivalRate => Sli::Arrival,
@@ -40,7 +39,6 @@ pub struct DailyCounts {
 
 impl DailyCounts {
     /// Returns a metric's value on each complete day with enough samples, oldest first.
-    #[must_use]
     pub fn values(&self, metric: Metric, now: TimeUs) -> Vec<(TimeUs, Measurement)> {
         let complete = self.days.range(..Granularity::Day.start_of(now));
         let values = complete.map(|(day, counts)| (*day, measure(metric, counts)));

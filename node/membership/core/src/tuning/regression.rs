@@ -54,7 +54,6 @@ pub struct Regression {
 
 impl DailyCounts {
     /// Returns the most significant regression of `metric` that began in the last seven days with data and still lasts.
-    #[must_use]
     pub fn regression(&self, metric: Metric, now: TimeUs) -> Option<Regression> {
         let values = self.values(metric, now);
         values.last().filter(|(day, _)| now.since_us(*day) <= MAX_AGE_US)?;

@@ -34,7 +34,6 @@ impl DailyCounts {
     /// `mesh_sectors` is the number of sectors in the mesh.
     ///
     /// Missed agents take precedence over latency, because the two need opposite changes.
-    #[must_use]
     pub fn suggest(&self, now: TimeUs, parameters: &Parameters, mesh_sectors: usize) -> Option<Suggestion> {
         let regression = Metric::ALL.into_iter().find_map(|metric| self.regression(metric, now))?;
         let change = remedy(regression.metric, parameters)?;

@@ -26,7 +26,6 @@ enum Content {
 
 impl FinalAnswer {
     /// Returns an answer that is structured data. The order of an object's keys does not matter.
-    #[must_use]
     pub fn of_json(mut json: Value) -> Self {
         normalise(&mut json);
         Self(Content::Json(json.to_string()))
@@ -43,7 +42,6 @@ impl FinalAnswer {
 
     /// Returns an answer that is the whole text. Case, spacing and a final full stop matter only if it has several
     /// lines, as code has.
-    #[must_use]
     pub fn of_text(text: &str) -> Self {
         let text = text.trim();
         if text.contains('\n') {
@@ -54,13 +52,11 @@ impl FinalAnswer {
     }
 
     /// Returns whether the reply had no short answer, so that its whole text is compared.
-    #[must_use]
     pub const fn is_whole_text(&self) -> bool {
         matches!(self.0, Content::Text(_))
     }
 
     /// Returns whether two answers are the same. This is not transitive: `5` agrees with `5 km` and with `5 miles`.
-    #[must_use]
     pub fn agrees_with(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
             (Content::Terms(own), Content::Terms(other)) => are_same_terms(own, other),

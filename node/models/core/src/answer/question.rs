@@ -59,7 +59,6 @@ pub(super) enum Form {
 
 impl Question {
     /// Reads a question. Of a long text, only the start and the end count.
-    #[must_use]
     pub fn new(text: &str) -> Self {
         let text = plain(text);
         let sentences = sentences(&text);
@@ -82,7 +81,6 @@ impl Question {
     }
 
     /// Returns whether the question asks for a text, such as an explanation or a program.
-    #[must_use]
     pub fn is_open(&self) -> bool {
         self.form == Form::Open
     }

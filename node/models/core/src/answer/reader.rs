@@ -32,13 +32,11 @@ impl Question {
     /// Returns the final answer in a complete reply to this question.
     ///
     /// Returns `None` if the reply is empty, declines to answer, or lacks the number or the choice that was asked for.
-    #[must_use]
     pub fn final_answer(&self, reply: &str) -> Option<FinalAnswer> {
         self.read(&self.form, reply, TERMS_MAX)
     }
 
     /// Returns whether a complete `reply` gives the `known` answer to this question.
-    #[must_use]
     pub fn is_answered_by(&self, reply: &str, known: &str) -> bool {
         if FinalAnswer::of_text(reply) == FinalAnswer::of_text(known) {
             return true;

@@ -151,7 +151,6 @@ pub struct Council {
 
 impl Council {
     /// Returns a council that has made no call yet.
-    #[must_use]
     pub fn new(Panel { voters, strongest }: Panel, mode: Mode) -> Self {
         let voters = if voters.is_empty() { Vec::from_iter(strongest) } else { voters };
         let seats: Vec<_> = match voters.as_slice() {
@@ -187,7 +186,6 @@ impl Council {
     }
 
     /// Returns the answers of all calls, each with the calls that gave it. A merged text is no vote.
-    #[must_use]
     pub fn votes(&self) -> Vec<Group<usize>> {
         tally(self.calls.iter().enumerate().filter_map(|(number, call)| match &call.ending {
             Some(Ending::Answered(answer)) if call.duty != Duty::Merge => Some((number, answer.clone())),
@@ -196,7 +194,6 @@ impl Council {
     }
 
     /// Returns the calls of the first round that have a text.
-    #[must_use]
     pub fn drafts(&self) -> Vec<usize> {
         self.first_round().enumerate().filter(|(_, call)| call.has_text()).map(|(number, _)| number).collect()
     }

@@ -28,7 +28,6 @@ impl Role {
     pub(super) const ALL: [Self; 3] = [Self::Architect, Self::Implementer, Self::Critic];
 
     /// Returns the text to append to the user's message.
-    #[must_use]
     pub const fn instruction(self) -> &'static str {
         match self {
             Self::Architect => "Answer as an architect. Concentrate on the goal, the structure and the alternatives.",
@@ -52,7 +51,6 @@ impl fmt::Display for Role {
 ///
 /// Each draft is a JSON string on one line, without control tokens. So it cannot end its quotation, and pose as the
 /// user or the system.
-#[must_use]
 pub fn merge_instruction(drafts: &[&str]) -> String {
     let quote = |(number, draft): (usize, &&str)| {
         let draft = CONTROL_TOKEN.replace_all(draft.trim(), "$1$3 $2$4");

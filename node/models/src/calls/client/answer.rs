@@ -42,7 +42,6 @@ impl Answer {
     }
 
     /// Returns the status and the format. The status may be an error of the model server.
-    #[must_use]
     pub const fn head(&self) -> Head {
         self.head
     }
@@ -71,19 +70,16 @@ impl Answer {
     }
 
     /// Returns the call's entry in the history, through which the reader reports an answer that it cannot use.
-    #[must_use]
     pub fn entry(&self) -> CallEntry {
         self.entry.clone()
     }
 
     /// Returns the bill so far. It is final once [`Self::next`] has returned `None`.
-    #[must_use]
     pub const fn bill(&self) -> ModelBill {
         self.bill
     }
 
     /// Returns the owner's checks that failed without blocking the answer. It is empty until the answer has ended.
-    #[must_use]
     pub fn flags(&self) -> &[String] {
         self.end.as_ref().and_then(|end| end.as_deref().ok()).unwrap_or_default()
     }

@@ -23,13 +23,11 @@ struct Budget {
 
 impl CallGroup {
     /// Returns a group whose calls together cost at most `limit`, including charges and fees.
-    #[must_use]
     pub fn new(limit: Uftns) -> Self {
         Self::resumed(limit, Uftns::ZERO)
     }
 
     /// Like [`Self::new`], for a budget of which earlier calls have `used` a part.
-    #[must_use]
     pub fn resumed(limit: Uftns, used: Uftns) -> Self {
         Self { budget: Arc::new(Mutex::new(Budget { limit, used })), hosts: Arc::default() }
     }
@@ -41,7 +39,6 @@ impl CallGroup {
     }
 
     /// Returns what the ended calls have cost with their charges and fees, and what the running ones may still cost.
-    #[must_use]
     pub fn used(&self) -> Uftns {
         self.budget.lock().used
     }

@@ -144,20 +144,17 @@ impl Models {
     }
 
     /// Returns this node's agents, which run a requester's output checks.
-    #[must_use]
     pub fn attached(&self) -> &Attached {
         &self.0.context.services.attached
     }
 
     /// Returns this node's account on a public network, and `None` in a private mesh, where every owner is trusted.
-    #[must_use]
     pub fn own_account_if_public(&self) -> Option<AccountId> {
         let services = &self.0.context.services;
         (!services.kind().is_membership_closed()).then(|| services.account())
     }
 
     /// Returns the name of a host in a private mesh.
-    #[must_use]
     pub fn member_name(&self, host: NodeId) -> Option<MemberName> {
         let members = self.0.context.services.ledger.reader().read(|state| query::members(state));
         let members =

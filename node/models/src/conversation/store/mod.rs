@@ -72,15 +72,11 @@ pub(super) struct Locked {
 
 impl ConversationStore {
     /// Returns the conversations in `store`.
-    #[must_use]
     pub fn new(store: Store) -> Self {
         Self { store, slots: Arc::default(), open_answers: OpenAnswers::default() }
     }
 
     /// Lists the conversations that the caller may see, most recently used first.
-    ///
-    /// # Errors
-    /// Fails if the store cannot be read.
     pub async fn list(&self, token: Option<TokenId>) -> Result<Vec<ConversationRow>, ConversationError> {
         self.with_slots(move |slots| {
             let is_visible = |creator: Option<TokenId>| token.is_none() || creator == token;

@@ -66,7 +66,6 @@ pub fn compile(source: &str, catalog: &Catalog) -> Result<Program, Vec<Diagnosti
 
 impl Program {
     /// Returns the plan's graph, in the order of [`Self::all_steps`]. A block has the highest hazard of its steps.
-    #[must_use]
     pub fn rows(&self) -> Vec<StepRow> {
         let mut rows = Vec::new();
         add_rows(&mut rows, &self.steps, None);

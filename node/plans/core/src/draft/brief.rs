@@ -111,7 +111,6 @@ impl Brief {
 
 impl GivenFile {
     /// Describes the file at `path` by its first bytes.
-    #[must_use]
     pub fn new(path: &str, start: &[u8]) -> Self {
         let mut file = Self { path: path.to_owned(), head: Vec::new(), columns: Vec::new() };
         let text = String::from_utf8_lossy(start);

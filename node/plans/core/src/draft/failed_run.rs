@@ -19,7 +19,6 @@ pub struct FailedRun {
 
 impl FailedRun {
     /// Returns the comment at the top of the plan, which is where a draft keeps its request.
-    #[must_use]
     pub fn request(&self) -> Option<String> {
         let lines: Vec<_> = self.source.lines().map_while(|line| line.strip_prefix('#')).map(str::trim).collect();
         Some(lines.join("\n")).filter(|request| !request.trim().is_empty())

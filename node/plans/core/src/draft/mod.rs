@@ -79,19 +79,16 @@ pub enum Next {
 
 impl Drafter {
     /// Starts a draft. The caller sends [`Self::request`] first.
-    #[must_use]
     pub fn new(brief: Brief) -> Self {
         Self { brief, replaced: None, reply: String::new(), error: None, repairs: 0, questions: 0 }
     }
 
     /// Starts a draft that corrects the plan of a failed run.
-    #[must_use]
     pub fn replacing(brief: Brief, run: FailedRun) -> Self {
         Self { replaced: Some(run), ..Self::new(brief) }
     }
 
     /// Returns the body of the next chat completion request.
-    #[must_use]
     pub fn request(&self, model: &str) -> Json {
         let mut messages = prompt::messages(&self.brief);
         messages.extend(self.replaced.iter().flat_map(|run| run.messages(&self.brief.request)));

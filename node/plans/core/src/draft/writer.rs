@@ -205,7 +205,6 @@ impl<'a> Writer<'a> {
 }
 
 /// Returns a string literal of a plan that stands for exactly `text`.
-#[must_use]
 pub fn quote(text: &str) -> String {
     visible(&Json::from(text).to_string()).replace("${", "\\${")
 }

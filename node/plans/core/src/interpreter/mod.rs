@@ -119,13 +119,11 @@ struct WakeFlag(AtomicBool);
 impl Interpreter {
     /// Prepares a run with the result of [`bind`](crate::parameter::bind). Nothing is evaluated before
     /// [`Self::advance`].
-    #[must_use]
     pub fn new(program: Arc<Program>, contents: Arc<dyn Contents>, arguments: Fields) -> Self {
         Self::start(program, Evaluator::new(contents, PROCESSED_BYTES_MAX), arguments)
     }
 
     /// Prepares a simulation: the arguments are unknown, and the limit replaces [`PROCESSED_BYTES_MAX`].
-    #[must_use]
     pub fn with_limit(program: Arc<Program>, contents: Arc<dyn Contents>, processed_bytes_max: u64) -> Self {
         Self::start(program, Evaluator::new(contents, processed_bytes_max), Fields::new())
     }
@@ -172,7 +170,6 @@ impl Interpreter {
     }
 
     /// Returns why an expression cannot read a file. Its step does not fail, but waits for [`Self::read_again`].
-    #[must_use]
     pub fn unreadable(&self) -> Option<Failure> {
         self.shared.state().unreadable.first().map(|(failure, _)| failure.clone())
     }
@@ -186,24 +183,20 @@ impl Interpreter {
     }
 
     /// Returns `None` until the program has ended. An error means that it has reached a limit and cannot be resumed.
-    #[must_use]
     pub fn end(&self) -> Option<Result<(), Failure>> {
         self.shared.state().end.clone()
     }
 
     /// Returns the progress of the steps that have started, by path.
-    #[must_use]
     pub fn progress(&self) -> BTreeMap<String, StepProgress> {
         self.shared.state().progress.clone()
     }
 
     /// Returns the result of a finished step that is not inside a block.
-    #[must_use]
     pub fn result(&self, name: &str) -> Option<Value> {
         self.shared.state().results.get(name).cloned()
     }
 
-    #[must_use]
     pub fn observer(&self) -> Observer {
         Observer(Arc::clone(&self.shared))
     }
@@ -211,13 +204,11 @@ impl Interpreter {
 
 impl Observer {
     /// See [`Interpreter::progress`].
-    #[must_use]
     pub fn progress(&self) -> BTreeMap<String, StepProgress> {
         self.0.state().progress.clone()
     }
 
     /// Returns the results of the finished steps that are not inside a block.
-    #[must_use]
     pub fn results(&self) -> Fields {
         self.0.state().results.clone()
     }

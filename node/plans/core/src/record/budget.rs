@@ -24,7 +24,6 @@ pub enum Demand {
 
 impl Budget {
     /// Returns the amount that is neither spent nor reserved.
-    #[must_use]
     pub const fn free(&self) -> Uftns {
         self.total.saturating_sub(self.spent).saturating_sub(self.reserved)
     }
@@ -33,7 +32,6 @@ impl Budget {
     /// ask for a share.
     ///
     /// If the result is `None` while nothing is reserved, the budget has run out.
-    #[must_use]
     pub fn grant(&self, demand: Demand, rivals: u64) -> Option<Uftns> {
         let free = self.free();
         match demand {

@@ -37,7 +37,6 @@ impl PastEffects {
 
     /// Returns a warning for each step of `old` that may have had an effect, with the steps of `new` that may repeat
     /// it. A call that has failed counts too, because it may have failed halfway.
-    #[must_use]
     pub fn warnings(&self, old: &Program, new: &Program) -> Vec<String> {
         let new_steps = new.all_steps();
         let mut warnings = Vec::new();

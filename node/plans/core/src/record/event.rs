@@ -126,13 +126,11 @@ pub enum Topic {
 
 impl Status {
     /// Returns a status that needs no explanation.
-    #[must_use]
     pub const fn of(state: RunState) -> Self {
         Self { state, reason: None, failure: None }
     }
 
     /// Returns the status of a run that a failure has paused or ended.
-    #[must_use]
     pub fn stopped(state: RunState, failure: Failure) -> Self {
         Self { state, reason: Some(failure.to_string()), failure: Some(failure) }
     }
@@ -146,7 +144,6 @@ impl Status {
 
 impl Topic {
     /// Returns the valid answers. If there are none, any text is valid.
-    #[must_use]
     pub const fn choices(self) -> &'static [&'static str] {
         match self {
             Self::Confirm => &["yes", "no"],
@@ -159,7 +156,6 @@ impl Topic {
 
 impl Inquiry {
     /// Returns the question as clients see it.
-    #[must_use]
     pub fn question(&self, number: u64) -> Question {
         let Self { step, text, show, .. } = self.clone();
         let choices = self.topic.choices().iter().map(|choice| (*choice).to_owned()).collect();

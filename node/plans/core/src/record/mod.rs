@@ -200,26 +200,22 @@ impl RunRecord {
     }
 
     /// Returns whether the run is done or cancelled. Its batches may still be open.
-    #[must_use]
     pub const fn is_final(&self) -> bool {
         matches!(self.status.state, RunState::Done | RunState::Cancelled)
     }
 
     /// Returns the models that have answered, by step.
-    #[must_use]
     pub fn models(&self) -> Vec<StepModel> {
         let rows = self.models.clone().into_iter();
         rows.map(|((step, source), calls)| StepModel { step, source, calls }).collect()
     }
 
     /// Returns the open batches, by id.
-    #[must_use]
     pub const fn batches(&self) -> &BTreeMap<Hash, Batch> {
         &self.batches
     }
 
     /// Returns the open batch that is responsible for a call.
-    #[must_use]
     pub fn batch_of(&self, call: &str) -> Option<Hash> {
         self.running.get(call).copied()
     }
@@ -235,32 +231,27 @@ impl RunRecord {
     }
 
     /// Returns the owner's decision about a failure.
-    #[must_use]
     pub fn decision(&self, failure: &str) -> Option<Decision> {
         self.decisions.get(failure).copied()
     }
 
     /// Returns the open questions, by number.
-    #[must_use]
     pub const fn questions(&self) -> &BTreeMap<u64, Inquiry> {
         &self.questions
     }
 
     /// Returns whether a call or a failure waits for an answer.
-    #[must_use]
     pub fn is_asked(&self, subject: &str) -> bool {
         self.subjects.contains(subject)
     }
 
     /// Returns whether a call is an automatic retry of an effect that the owner chose not to repeat.
-    #[must_use]
     pub fn is_given_up(&self, call: &str) -> bool {
         !self.given_up.is_empty() && self.given_up.contains(&without_retries(call))
     }
 
     /// Returns the outcome of an automatic retry of a delivered call, or `None` if the call may be made. The retry gets
     /// the first outcome, unless that would claim the delivery of other arguments.
-    #[must_use]
     pub fn delivered_outcome(&self, call: &str, arguments: Hash) -> Option<Result<Value, Failure>> {
         let delivery = self.deliveries.get(&without_retries(call))?;
         if delivery.arguments == arguments
@@ -274,7 +265,6 @@ impl RunRecord {
     }
 
     /// Returns when a call was first made, if a restart has interrupted it. Its timeout counts from then.
-    #[must_use]
     pub fn first_made(&self, call: &str) -> Option<TimeMs> {
         self.interrupted.get(call).copied()
     }

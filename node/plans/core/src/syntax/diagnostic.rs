@@ -24,7 +24,6 @@ impl Span {
 impl Diagnostic {
     /// Returns the message with the line of the source that it refers to, without colours or a final newline. The result
     /// is safe to print to a terminal, whatever the arguments contain.
-    #[must_use]
     pub fn render(&self, file_name: &str, source: &str) -> String {
         let (before, rest) = source.split_at_checked(self.start).unwrap_or((source, ""));
         let before = last_line(before);

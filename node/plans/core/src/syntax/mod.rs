@@ -33,9 +33,6 @@ use crate::program::SOURCE_BYTES_MAX;
 
 impl Plan {
     /// Parses the text form, or the JSON form if the source starts with `{`. Names and types are not checked.
-    ///
-    /// # Errors
-    /// Returns the first syntax error.
     pub fn parse(source: &str) -> Result<Self, Diagnostic> {
         let parsed = if source.len() > SOURCE_BYTES_MAX {
             let message = format!("the plan has {} bytes, but the limit is {SOURCE_BYTES_MAX}", source.len());

@@ -12,7 +12,6 @@ type Entries = Vec<(String, Layout)>;
 
 impl Plan {
     /// Returns the text form, which ends with a newline.
-    #[must_use]
     pub fn to_text(&self) -> String {
         let mut text = String::new();
         if !self.settings.is_empty() || self.comments != Comments::default() {
@@ -24,7 +23,6 @@ impl Plan {
     }
 
     /// Returns the JSON form, which ends with a newline.
-    #[must_use]
     pub fn to_json(&self) -> String {
         let entries = json_fields(&self.settings).into_iter().chain(json_block(&self.block)).collect();
         commented(&self.comments, entries).wrapped(0, "") + "\n"

@@ -29,20 +29,17 @@ pub enum Caller {
 pub struct CallerError(AddressError);
 
 impl AllowList {
-    #[must_use]
     pub fn allows_anyone(&self) -> bool {
         self.0.contains(&Caller::Anyone)
     }
 
     /// Returns whether `caller` may call an agent whose node has the account `owner`.
-    #[must_use]
     pub fn allows(&self, owner: &AccountId, caller: &AccountId) -> bool {
         caller == owner || self.allows_delegates_of(caller)
     }
 
     /// Returns whether the tokens, logins and agents that use the account `caller` may call the agent. They are not the
     /// owner, so the list must name even the account of the agent's own node.
-    #[must_use]
     pub fn allows_delegates_of(&self, caller: &AccountId) -> bool {
         self.allows_anyone() || self.0.contains(&Caller::Account(*caller))
     }

@@ -24,7 +24,6 @@ pub struct CallChain {
 
 impl CallChain {
     /// Returns whether an agent's call waits for the result.
-    #[must_use]
     pub const fn is_nested(&self) -> bool {
         !self.callers.is_empty()
     }
@@ -44,7 +43,6 @@ impl CallChain {
     }
 
     /// Returns the time at which the requester gives up, on the clock that `now` comes from.
-    #[must_use]
     pub fn deadline(&self, now: TimeMs) -> Option<TimeMs> {
         self.remaining_ms.map(|remaining_ms| TimeMs(now.0.saturating_add(remaining_ms)))
     }

@@ -86,7 +86,6 @@ pub struct EndpointInfo {
 
 impl Product {
     /// Returns whether the server generates tokens, which a client can ask to stream.
-    #[must_use]
     pub const fn has_tokens(self) -> bool {
         matches!(self, Self::Answer | Self::Text | Self::Transcript)
     }
@@ -139,7 +138,6 @@ impl Endpoint {
     ];
 
     /// Returns the endpoint's row of the table.
-    #[must_use]
     pub const fn info(self) -> EndpointInfo {
         match self {
             Self::Chat => EndpointInfo {
@@ -190,19 +188,16 @@ impl Endpoint {
     }
 
     /// Returns whether the client gets or sends vectors or token ids, which mean nothing to another model.
-    #[must_use]
     pub const fn is_model_specific(self) -> bool {
         matches!(self, Self::Embeddings | Self::Tokenize | Self::Detokenize)
     }
 
     /// Returns the path without its prefix, such as `chat/completions`.
-    #[must_use]
     pub const fn path(self) -> &'static str {
         self.info().path
     }
 
     /// Returns the path on a model server, such as `/v1/chat/completions` or `/infill`.
-    #[must_use]
     pub fn server_path(self) -> String {
         [self.info().prefix, self.path()].concat()
     }

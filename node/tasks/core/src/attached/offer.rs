@@ -90,7 +90,6 @@ impl TryFrom<OfferJson> for Offer {
 
 impl Offer {
     /// Creates an offer to process `input`.
-    #[must_use]
     pub const fn new(kind: OfferKind, key: Hash, input: Vec<u8>) -> Self {
         Self { key, kind, input, endpoint: None, deadline: None, callers: Vec::new(), at_most_once: false }
     }
@@ -170,7 +169,6 @@ pub enum WorkError {
 
 impl WorkError {
     /// Returns the failure that the requester of `agent` gets.
-    #[must_use]
     pub fn into_failure(self, agent: AgentId) -> Failure {
         let detail = format!("agent {agent}: {self}");
         match self {

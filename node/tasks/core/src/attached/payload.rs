@@ -22,7 +22,6 @@ pub enum PayloadError {
 }
 
 /// Returns the text field and the Base64 field for `bytes`. Exactly one of them is set.
-#[must_use]
 pub fn to_fields(bytes: Vec<u8>) -> (Option<String>, Option<String>) {
     match String::from_utf8(bytes) {
         Ok(text) if escaped_bytes(&text) <= ESCAPED_BYTES_MAX => (Some(text), None),

@@ -41,7 +41,6 @@ pub enum Compare {
 /// Returns the updates that make the `records` of a host's attached agents agree with `observed`.
 ///
 /// An id that is missing from `observed` is detached. It loses its subscription, and returns to its initial class.
-#[must_use]
 pub fn diff(records: &[AgentRecord], observed: &BTreeMap<AgentId, Observed>, compare: Compare) -> Vec<AgentUpdate> {
     let update = |record: &AgentRecord| {
         let agent = observed.get(&record.id);

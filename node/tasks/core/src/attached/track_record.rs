@@ -39,7 +39,6 @@ impl TrackRecord {
     }
 
     /// Returns the median and 95th percentile of the work duration, or `None` if no work has completed.
-    #[must_use]
     pub fn work_us(&self) -> Option<(u64, u64)> {
         median_and_p95(&self.work_us)
     }
@@ -57,13 +56,11 @@ impl TrackRecord {
     }
 
     /// Returns the median and 95th percentile of the time to prepare, or `None` before the first event.
-    #[must_use]
     pub fn prepare_us(&self) -> Option<(u64, u64)> {
         median_and_p95(&self.prepare_us)
     }
 
     /// Returns the times that decide the agent's class: those of its events or, with too few events, of its calls.
-    #[must_use]
     pub fn response_us(&self) -> Option<(u64, u64)> {
         let mut samples = [&self.prepare_us, &self.work_us].into_iter();
         samples.find(|ring| ring.sorted().len() >= CLASS_SAMPLES_MIN).and_then(median_and_p95)
@@ -72,12 +69,10 @@ impl TrackRecord {
     /// Returns the success rate in the hour before `now_us`. The rate is smoothed with a prior, the default rate of a
     /// new agent, so that a few outcomes cannot dominate it. Returns `None` without data. Calls and actions have
     /// separate rates, and the lower one counts.
-    #[must_use]
     pub fn reliability_ppm(&self, now_us: u64) -> Option<u32> {
         [&self.outcomes, &self.actions].into_iter().filter_map(|outcomes| outcomes.reliability_ppm(now_us)).min()
     }
 
-    #[must_use]
     pub fn drift_ppm(&self) -> u32 {
         self.drift.drift_ppm()
     }

@@ -26,7 +26,6 @@ impl Usage {
     ///
     /// A token is at least one byte long, so the reported counts are capped at the text length plus a small allowance
     /// for hidden tokens. If the program reported no counts, they are estimated from the lengths.
-    #[must_use]
     pub fn plausible(claimed: Option<Self>, input_bytes: usize, output_bytes: usize) -> Self {
         let tokens = |claimed: Option<u32>, bytes: usize, unseen: u32| {
             let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
@@ -39,7 +38,6 @@ impl Usage {
     }
 
     /// Raises each count to the one in `other`.
-    #[must_use]
     pub fn at_least(self, other: Self) -> Self {
         Self {
             prompt_tokens: self.prompt_tokens.max(other.prompt_tokens),
@@ -48,7 +46,6 @@ impl Usage {
     }
 
     /// Lowers each count to the one in `other`.
-    #[must_use]
     pub fn at_most(self, other: Self) -> Self {
         Self {
             prompt_tokens: self.prompt_tokens.min(other.prompt_tokens),
@@ -67,7 +64,6 @@ impl Usage {
     }
 
     /// Returns the number of prompt and completion tokens, which a receipt states.
-    #[must_use]
     pub fn tokens(self) -> u64 {
         u64::from(self.prompt_tokens).saturating_add(self.completion_tokens.into())
     }

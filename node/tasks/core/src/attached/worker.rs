@@ -38,7 +38,6 @@ pub struct Worker {
 impl Worker {
     /// Creates a worker that runs up to `slots` offers concurrently. Its leases expire after `lease_us` without
     /// renewal.
-    #[must_use]
     pub fn new(slots: usize, lease_us: u64) -> Self {
         let (open, outcomes, record) = Default::default();
         Self { slots, lease_us, open, outcomes, polls: 0, present_until_us: 0, checked_us: 0, record }
@@ -50,19 +49,16 @@ impl Worker {
     }
 
     /// Returns `true` if the program is polling, holds a lease, or was recently active.
-    #[must_use]
     pub fn is_present(&self, now_us: u64) -> bool {
         let is_held = |stage: &Stage| matches!(stage, Stage::Leased { until_us, .. } if now_us < *until_us);
         self.polls > 0 || now_us < self.present_until_us || self.open.values().any(|(_, stage)| is_held(stage))
     }
 
     /// Returns the number of queued and leased offers.
-    #[must_use]
     pub fn queue_depth(&self) -> usize {
         self.open.len()
     }
 
-    #[must_use]
     pub const fn record(&self) -> &TrackRecord {
         &self.record
     }

@@ -52,7 +52,6 @@ impl Backlog {
     }
 
     /// Returns when to poll again if nothing happens. `polled` is the time of the last poll.
-    #[must_use]
     pub fn next_wake(&self, polled: TimeMs) -> Option<TimeMs> {
         let surveys = self.window().into_iter().filter_map(|(_, class)| self.classes.get(&class)?.survey_due);
         let deadline = self.deadlines.first().map(|(deadline, _)| *deadline);

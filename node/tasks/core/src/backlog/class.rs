@@ -44,7 +44,6 @@ pub enum Hosts {
 
 impl Class {
     /// Returns the class of a task. Arguments and inputs do not matter.
-    #[must_use]
     pub fn of(submission: &Submission) -> Self {
         let options = &submission.spec.options;
         let (needs, program) = match &submission.spec.program {
@@ -81,7 +80,6 @@ impl Class {
 
 impl Hosts {
     /// Ranks a survey's candidates as the task's scheduler would for its first part.
-    #[must_use]
     pub fn rank(
         submission: &Submission,
         (candidates, coverage): (Vec<Candidate>, &Coverage),

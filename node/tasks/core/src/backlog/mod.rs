@@ -127,7 +127,6 @@ struct Reservation {
 
 impl Backlog {
     /// Creates an empty backlog. Hosts may remember reservations, so `first_reservation` must differ after a restart.
-    #[must_use]
     pub fn new(first_reservation: u64) -> Self {
         Self { next_reservation: first_reservation, ..Self::default() }
     }
@@ -151,7 +150,6 @@ impl Backlog {
     }
 
     /// Returns the probation that a task shares with its class. Call it for each [`Action::Start`].
-    #[must_use]
     pub fn probation_of(&self, sequence: u64) -> Option<ProbationHandle> {
         let &(class, Turn::Granted { .. }) = self.drivers.get(&sequence)? else { return None };
         let has_several_parts = self.classes.get(&class).is_some_and(|state| state.held_by.contains(&sequence));
@@ -170,13 +168,11 @@ impl Backlog {
     }
 
     /// Returns whether a task waits in this class or holds it back.
-    #[must_use]
     pub fn contains(&self, class: Class) -> bool {
         self.classes.contains_key(&class)
     }
 
     /// Returns whether a task that has started holds back this class.
-    #[must_use]
     pub fn is_held(&self, class: Class) -> bool {
         self.classes.get(&class).is_some_and(|state| !state.held_by.is_empty())
     }

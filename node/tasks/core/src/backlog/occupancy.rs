@@ -111,7 +111,6 @@ impl Occupancy {
     }
 
     /// Returns the number of a token's unfinished WASI programs.
-    #[must_use]
     pub fn programs_of(&self, token: Hash) -> usize {
         self.0.iter().filter(|((_, holder), _)| *holder == Some(token)).map(|(_, total)| total.programs).sum()
     }
@@ -142,7 +141,6 @@ impl Occupancy {
 
 impl Weight {
     /// Estimates the memory of a task whose leases on its inputs take `lease_bytes`.
-    #[must_use]
     pub fn of(submission: &Submission, lease_bytes: usize) -> Self {
         let spec = &submission.spec;
         Self {
@@ -177,7 +175,6 @@ impl Weight {
     }
 
     /// Estimates the memory of one part.
-    #[must_use]
     pub fn part_bytes(part: &PartSpec) -> usize {
         let strings = part.args.iter().chain([&part.name]);
         let string_bytes = strings.map(|string| string.len().saturating_add(STRING_BYTES));
@@ -192,7 +189,6 @@ impl Weight {
 
 impl TaskKind {
     /// Returns the kind of a task with these options.
-    #[must_use]
     pub const fn of(options: &TaskOptions) -> Self {
         if options.within_ms.is_some() {
             Self::Deferred

@@ -28,7 +28,6 @@ impl Default for Breaker {
 
 impl Breaker {
     /// Returns whether the agent may get a new job while it has `jobs` unfinished ones.
-    #[must_use]
     pub const fn admits(&self, now_us: u64, jobs: usize) -> bool {
         match self.left_us(now_us) {
             None => true,
@@ -58,7 +57,6 @@ impl Breaker {
     }
 
     /// Explains the state. Returns `None` if the breaker is closed.
-    #[must_use]
     pub fn describe(&self, now_us: u64) -> Option<String> {
         let next = match self.left_us(now_us)? {
             0 => "half-open until an answer passes".to_owned(),

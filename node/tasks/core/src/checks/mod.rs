@@ -55,19 +55,16 @@ enum Matcher {
 }
 
 impl Checks {
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Returns whether an answer must be held until it is complete and checked.
-    #[must_use]
     pub fn can_block(&self) -> bool {
         self.0.iter().any(|(check, _)| check.is_blocking())
     }
 
     /// Estimates the memory that the compiled rules take. A short rule can take thousands of times its length.
-    #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let bytes_of = |matcher: &Matcher| match matcher {
             Matcher::Schema(schema) => schema.memory_bytes,
@@ -84,7 +81,6 @@ impl Checks {
 
     /// Applies the rules to each choice of a complete answer. Returns the verdict so far, and the questions for the
     /// checking agents, whose replies complete it. The time is linear in the size of the answer.
-    #[must_use]
     pub fn evaluate(&self, output: Output) -> (Verdict, Vec<AgentCheck>) {
         let mut verdict = Verdict::default();
         let choices = match output.finish() {

@@ -87,7 +87,6 @@ pub(super) struct Choice {
 
 impl Output {
     /// Starts an empty answer with this status and format.
-    #[must_use]
     pub fn new(head: Head) -> Self {
         // No event may escape the checks by its size. The caller limits the whole answer.
         let parser = EventParser::new(usize::MAX);
@@ -96,19 +95,16 @@ impl Output {
     }
 
     /// Returns a program's whole output.
-    #[must_use]
     pub fn of_text(text: Vec<u8>) -> Self {
         Self { unparsed: text, ..Self::new(Head::TEXT) }
     }
 
     /// Returns an error message. Only the rules that search for patterns apply to it.
-    #[must_use]
     pub fn of_error(message: &str) -> Self {
         Self { unparsed: message.into(), ..Self::new(Head { status: 500, ..Head::TEXT }) }
     }
 
     /// Returns `false` if this is an error instead of an answer.
-    #[must_use]
     pub const fn is_success(&self) -> bool {
         self.head.is_success()
     }

@@ -52,7 +52,6 @@ pub(super) fn compile(pattern: &str) -> Result<Regex, RuleError> {
 }
 
 /// Returns the kind of a secret in `text`, if there is one.
-#[must_use]
 pub fn find_secret(text: &[u8]) -> Option<&'static str> {
     static COMPILED: LazyLock<Vec<(Kind, Regex)>> = LazyLock::new(|| compile_all(SECRETS));
     find(&COMPILED, text)

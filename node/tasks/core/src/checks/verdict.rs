@@ -45,7 +45,6 @@ pub(super) struct Label {
 }
 
 impl Verdict {
-    #[must_use]
     pub const fn is_clean(&self) -> bool {
         self.blocked.is_none() && self.flags.is_empty()
     }

@@ -81,7 +81,6 @@ impl Doubts {
     }
 
     /// Returns whether periodic rounds are needed. A host that has seen no context learns of one when a peer asks it.
-    #[must_use]
     pub const fn is_in_use(&self) -> bool {
         self.is_in_use
     }
@@ -100,7 +99,6 @@ impl Doubts {
     }
 
     /// Returns whether an agent's jobs must wait.
-    #[must_use]
     pub fn delays(&self, agent: AgentName, now: TimeMs) -> bool {
         if !self.is_in_use && self.connected_at.is_some_and(|at| at.plus_ms(UNUSED_WAIT_MAX_MS) <= now) {
             return false;
@@ -110,7 +108,6 @@ impl Doubts {
     }
 
     /// Returns whether the host should ask its peers now.
-    #[must_use]
     pub fn needs_round(&self, now: TimeMs) -> bool {
         self.since.iter().any(|(cause, since)| cause.answerable(*since) <= now)
     }

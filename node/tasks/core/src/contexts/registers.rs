@@ -26,7 +26,6 @@ pub struct Version {
 
 impl Version {
     /// Returns the version that an event switches to, or `None` if it has no context.
-    #[must_use]
     pub fn of(event: &Event) -> Option<Self> {
         event.context.as_ref().map(|context| Self { at: event.target, tree: context.tree.hash })
     }
@@ -64,19 +63,16 @@ impl<C> Default for Registers<C> {
 
 impl<C: Clone + PartialEq> Registers<C> {
     /// Returns the context that an agent's next job gets.
-    #[must_use]
     pub fn current(&self, name: AgentName) -> Option<Version> {
         self.current.get(&name).copied()
     }
 
     /// Returns the latest switch that an agent has made or refused. It catches up only with later ones.
-    #[must_use]
     pub fn decided(&self, name: AgentName) -> Option<Version> {
         self.current(name).max(self.declined.get(&name).copied())
     }
 
     /// Returns the switches that are in force on this host.
-    #[must_use]
     pub fn switches(&self) -> &[Switch<C>] {
         &self.switches
     }
@@ -133,7 +129,6 @@ impl<C: Clone + PartialEq> Registers<C> {
     }
 
     /// Returns whether a switch is known to be cancelled.
-    #[must_use]
     pub fn is_cancelled(&self, event: EventId) -> bool {
         self.cancelled.contains(&event)
     }

@@ -76,14 +76,12 @@ impl fmt::Display for Wait {
 ///
 /// The task is assumed to run for its timeout. The second half of the remaining time is a margin, because deferred tasks
 /// all start in the same clean hour and may have to queue. A task without a timeout must also run within that margin.
-#[must_use]
 pub fn latest_start(submitted: TimeMs, within_ms: u64, timeout_ms: Option<u64>) -> TimeMs {
     let slack_ms = within_ms.saturating_sub(timeout_ms.unwrap_or(0));
     submitted.plus_ms(slack_ms / 2)
 }
 
 /// Returns how long to wait, or `None` to start now. It never waits beyond the latest start.
-#[must_use]
 pub fn decide(now: TimeMs, terms: Terms, grids: &[Grid]) -> Option<Wait> {
     let this_hour = hour_number(now);
     let wait_hours = hour_number(terms.latest_start).saturating_sub(this_hour).min(WAIT_HOURS_MAX);

@@ -61,7 +61,6 @@ pub struct Deferral {
 
 impl Deferral {
     /// Defers a task at most until [`super::latest_start`]. `timeout_ms` is the task's timeout.
-    #[must_use]
     pub const fn new(latest_start: TimeMs, timeout_ms: Option<u64>) -> Self {
         Self { terms: Terms { latest_start, timeout_ms, has_waited: false }, warm_up_tries: 0 }
     }

@@ -33,7 +33,6 @@ impl Dispatcher<'_> {
     }
 
     /// Returns whether a survey has answered. Until then, the dispatcher cannot tell whether a freeze has ended.
-    #[must_use]
     pub const fn knows_freezes(&self) -> bool {
         self.coverage.is_some()
     }

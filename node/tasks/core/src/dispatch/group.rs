@@ -14,7 +14,6 @@ const GANG_SLOTS_MAX: u32 = 64;
 
 impl Dispatcher<'_> {
     /// Returns why the last survey found no host for a part of a group that is not placed.
-    #[must_use]
     pub fn absence_of(&self, part: u32) -> Option<Failure> {
         let coverage = self.coverage.as_ref().filter(|coverage| !coverage.is_partial)?;
         if self.attempt_count(part) > 0 || self.hosts_for(part).next().is_some() {
@@ -39,7 +38,6 @@ impl Dispatcher<'_> {
 
     /// Returns whether a part of a group is ordered again after a failure. `has_run` says whether its host has
     /// reported it as running, which a held run is before its start.
-    #[must_use]
     pub fn may_order_again(&self, record: &TaskRecord, code: FailureCode, has_run: bool) -> bool {
         let has_not_started = if self.submission.spec.options.together {
             // Without a start time, even a run that its host has lost or suspended had no effect.

@@ -139,7 +139,6 @@ enum Role {
 
 impl<'a> Dispatcher<'a> {
     /// Creates the dispatcher of a task that is new, retried or resumed.
-    #[must_use]
     pub fn new(submission: &'a Submission, record: &TaskRecord, kind: NetworkKind, now: TimeMs) -> Self {
         let options = &submission.spec.options;
         let placed = record.placed_runs().map(|run| (run.id.part, run.on));
@@ -224,25 +223,21 @@ impl<'a> Dispatcher<'a> {
     }
 
     /// Returns the parts that are being paid.
-    #[must_use]
     pub const fn paying(&self) -> &BTreeSet<u32> {
         &self.paying
     }
 
     /// Returns whether a run on this candidate needs no escrow.
-    #[must_use]
     pub fn is_free(&self, candidate: &Candidate) -> bool {
         self.submission.is_free_on(candidate, self.kind)
     }
 
     /// Returns whether no other candidate can run a part.
-    #[must_use]
     pub fn is_last_host(&self, part: u32, on: CandidateId) -> bool {
         self.submission.spec.options.is_group() || self.usable(part).all(|other| other == on)
     }
 
     /// Returns the task's failed attempts.
-    #[must_use]
     pub const fn retries(&self) -> &Retries {
         &self.retries
     }

@@ -93,7 +93,6 @@ impl Dispatcher<'_> {
     }
 
     /// Returns the time until the next survey, in milliseconds.
-    #[must_use]
     pub fn survey_delay_ms(&self, now: TimeMs) -> u64 {
         let is_frozen = self.coverage.as_ref().is_some_and(|coverage| coverage.freeze.is_some());
         if self.is_first_survey || !is_frozen && self.scheduler.candidates().is_empty() && self.attempts.is_empty() {
@@ -104,7 +103,6 @@ impl Dispatcher<'_> {
     }
 
     /// Returns the breadth of the next survey. It is wider if a part has no host and more candidates may help.
-    #[must_use]
     pub fn next_breadth(&self, searched: Breadth, record: &TaskRecord, now: TimeMs) -> Breadth {
         let candidates = self.scheduler.candidates().len();
         let is_short = self.attempts.is_empty() || candidates < CANDIDATES_MAX;

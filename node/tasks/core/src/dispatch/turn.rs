@@ -28,7 +28,6 @@ impl Dispatcher<'_> {
     }
 
     /// Returns whether hosts have accepted all parts, except those that wait for a particular host or another try.
-    #[must_use]
     pub fn is_placed(&self, record: &TaskRecord) -> bool {
         let is_set_aside = |part| {
             self.doubted.contains_key(&part)
@@ -41,7 +40,6 @@ impl Dispatcher<'_> {
     }
 
     /// Returns whether the task can use none of the hosts that offer to run it. Other tasks of its class may.
-    #[must_use]
     pub fn has_no_usable_host(&self, record: &TaskRecord) -> bool {
         self.attempts.is_empty() && record.waiting().first().is_some_and(|part| self.is_exhausted(*part))
     }

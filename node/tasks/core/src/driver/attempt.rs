@@ -100,7 +100,6 @@ impl Target {
     }
 
     /// Returns what this target would run for a part, without secrets.
-    #[must_use]
     pub fn work(&self, submission: &Submission, part: u32) -> Option<Work> {
         let part = submission.spec.parts.get(part as usize)?;
         Some(match &submission.spec.program {
@@ -117,7 +116,6 @@ impl Target {
 impl AttemptSpec {
     /// Returns whether the placement must be on disk before the order is sent, so that this node finds the run again
     /// even after a power loss. An at-most-once part has a record of its own for that.
-    #[must_use]
     pub const fn needs_synced_placement(&self, submission: &Submission) -> bool {
         let spec = &submission.spec;
         let outlives_node = self.is_free && !self.target.candidate.is_local;
@@ -127,7 +125,6 @@ impl AttemptSpec {
 
     /// Returns when the run was ordered, if it must only be followed. A paid run may start again on a host that has
     /// lost it, unless it is part of a group.
-    #[must_use]
     pub fn followed_since(&self, submission: &Submission) -> Option<TimeMs> {
         self.ordered_at.filter(|_| self.is_free || submission.spec.options.is_group())
     }

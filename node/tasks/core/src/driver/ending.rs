@@ -106,7 +106,6 @@ impl<E: Effects> Driver<'_, E> {
 }
 
 /// Returns what a stored task cannot continue after a restart of its node.
-#[must_use]
 pub fn losses_in_restart(submission: &Submission, record: &TaskRecord) -> Losses {
     let mut losses = Losses::default();
     if record.ended().is_some() {

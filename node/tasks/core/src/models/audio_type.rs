@@ -21,7 +21,6 @@ pub enum AudioType {
 
 impl AudioType {
     /// Reads a media type in lower case and without parameters. Returns `None` if it cannot be audio.
-    #[must_use]
     pub fn of_media_type(media_type: &str) -> Option<Self> {
         if media_type == Self::Other.media_type() {
             return Some(Self::Other);
@@ -38,7 +37,6 @@ impl AudioType {
         })
     }
 
-    #[must_use]
     pub const fn media_type(self) -> &'static str {
         match self {
             Self::Aac => "audio/aac",

@@ -40,7 +40,6 @@ pub struct CallRecord {
 
 impl CallRecord {
     /// Returns the record of a call that starts `now`.
-    #[must_use]
     pub fn new(id: Hash, token: Option<Hash>, model: &str, now: TimeMs) -> Self {
         Self {
             id,
@@ -59,7 +58,6 @@ impl CallRecord {
         }
     }
 
-    #[must_use]
     pub fn is_running(&self) -> bool {
         self.state == TaskState::Running
     }
@@ -101,7 +99,6 @@ impl CallRecord {
     }
 
     /// Returns the summary for clients. `payer` is the node's account.
-    #[must_use]
     pub fn status(&self, payer: AccountId) -> TaskStatus {
         let code = self.failure_code.filter(|_| !self.is_running());
         let failure = code.map(|code| Failure::new(code, self.detail.as_deref().unwrap_or(code.meaning())));

@@ -37,13 +37,11 @@ const ITEMS_MAX: usize = 128;
 
 impl Completion {
     /// Returns the text of the first choice.
-    #[must_use]
     pub fn text(&self) -> &str {
         self.choices.first().map_or("", |choice| &choice.text)
     }
 
     /// Returns whether every choice has ended.
-    #[must_use]
     pub fn is_finished(&self) -> bool {
         !self.choices.is_empty() && self.choices.iter().all(|choice| choice.finish_reason.is_some())
     }

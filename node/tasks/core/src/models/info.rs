@@ -94,13 +94,11 @@ pub enum Fit {
 
 impl ModelInfo {
     /// Returns `false` for a model that is known to be an embedding model or a reranker.
-    #[must_use]
     pub fn may_chat(&self) -> bool {
         self.kind.is_none_or(|kind| kind == ModelKind::Chat)
     }
 
     /// Returns how well this server suits a request. What the server has not reported does not count against it.
-    #[must_use]
     pub fn fit(&self, needs: RequestNeeds) -> Fit {
         let Abilities { images, audio, tools } = self.abilities;
         let asked = [(needs.images, images), (needs.audio, audio), (needs.tools, tools)];
@@ -119,19 +117,16 @@ impl ModelInfo {
 
 impl RequestNeeds {
     /// Returns whether the request has an image or audio, whose tokens only the model can count.
-    #[must_use]
     pub const fn has_media(self) -> bool {
         self.images || self.audio
     }
 
     /// Returns the kind of model that the request needs, or `None` if any kind will do.
-    #[must_use]
     pub const fn kind(self) -> Option<ModelKind> {
         self.kind
     }
 
     /// Reads a request to any endpoint. `prompt_tokens` is the estimate for the whole request.
-    #[must_use]
     pub fn of(endpoint: Endpoint, request: &[u8], prompt_tokens: u32) -> Self {
         let plain = Self { kind: ModelKind::needed_by(endpoint), prompt_tokens, ..Self::default() };
         if endpoint.info().is_form {

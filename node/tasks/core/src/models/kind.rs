@@ -46,7 +46,6 @@ pub struct WrongKind {
 
 impl ModelKind {
     /// Returns the kind of model that an endpoint needs, or `None` if any kind will do.
-    #[must_use]
     pub const fn needed_by(endpoint: Endpoint) -> Option<Self> {
         match endpoint {
             Endpoint::Embeddings => Some(Self::Embedding),
@@ -57,9 +56,6 @@ impl ModelKind {
     }
 
     /// Checks that the model `name`, which is of this kind, can answer a request to `endpoint`.
-    ///
-    /// # Errors
-    /// Returns [`WrongKind`] if it cannot.
     pub fn check(self, name: &str, endpoint: Endpoint) -> Result<(), WrongKind> {
         match Self::needed_by(endpoint) {
             Some(needed) if needed != self => Err(WrongKind { name: name.to_owned(), kind: self, endpoint, needed }),

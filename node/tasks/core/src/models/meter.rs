@@ -32,7 +32,6 @@ pub struct Prompt {
 
 impl Prompt {
     /// Measures the JSON of a request. A body that is not JSON counts in full.
-    #[must_use]
     pub fn of(endpoint: Endpoint, body: &[u8]) -> Self {
         if !endpoint.info().bills_prompt {
             return Self { estimated_tokens: 0, bytes: 0, is_free: true };
@@ -48,14 +47,12 @@ impl Prompt {
     }
 
     /// Returns a meter for an answer to the request.
-    #[must_use]
     pub fn meter(self, head: Head) -> Meter {
         let meter = Meter::new(head, self.bytes, self.estimated_tokens);
         Meter { is_free: meter.is_free || self.is_free, ..meter }
     }
 
     /// Returns the most tokens that a host can bill for the request.
-    #[must_use]
     pub fn tokens_max(self) -> u32 {
         self.meter(Head::TEXT).ceiling().prompt_tokens
     }
@@ -86,7 +83,6 @@ pub struct Meter {
 
 impl Meter {
     /// Starts counting. `request_bytes` limits the prompt's tokens, and `prompt_estimate` is billed if none are reported.
-    #[must_use]
     pub fn new(head: Head, request_bytes: usize, prompt_estimate: u32) -> Self {
         Self {
             head,
@@ -146,7 +142,6 @@ impl Meter {
 
     /// Returns the most that an honest host can charge for the bytes so far. An incomplete event or JSON answer counts
     /// in full, because it cannot be parsed yet.
-    #[must_use]
     pub fn ceiling(&self) -> Usage {
         let most = Usage { prompt_tokens: u32::MAX, completion_tokens: u32::MAX };
         let pending_bytes = self.unparsed.len().saturating_add(self.parser.pending_bytes());
@@ -197,7 +192,6 @@ impl Meter {
 }
 
 /// Estimates the tokens in a request from the length of its text. Inline images and audio are not counted.
-#[must_use]
 pub fn estimate_prompt_tokens(request: &[u8]) -> u32 {
     let Ok(request) = parse_untrusted::<Value>(request) else { return tokens_of(request.len()) };
     estimate_tokens_of(&request)

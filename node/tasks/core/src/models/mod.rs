@@ -83,7 +83,6 @@ pub enum Format {
 
 impl Format {
     /// Returns the value of the `Content-Type` header.
-    #[must_use]
     pub const fn content_type(self) -> &'static str {
         match self {
             Self::Events => "text/event-stream",
@@ -98,25 +97,21 @@ impl Head {
     /// The head of an answer whose agent sends none.
     pub const TEXT: Self = Self { status: 200, format: Format::Text };
 
-    #[must_use]
     pub const fn is_success(self) -> bool {
         matches!(self.status, 200..=299)
     }
 
     /// Returns whether the server refused the request for a reason that another server may not have.
-    #[must_use]
     pub const fn is_server_fault(self) -> bool {
         !self.is_success() && !matches!(self.status, 400 | 413 | 422)
     }
 
     /// Returns whether the server lacks the endpoint or the model, although it may work otherwise.
-    #[must_use]
     pub const fn is_unsupported(self) -> bool {
         matches!(self.status, 404 | 405 | 501)
     }
 
     /// Returns the failure that an error status stands for.
-    #[must_use]
     pub fn failure(self) -> Failure {
         let code = match self.status {
             429 => FailureCode::Busy,

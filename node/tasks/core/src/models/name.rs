@@ -31,14 +31,12 @@ pub enum Owners {
 }
 
 /// Returns [`AUTO`] or [`COUNCIL`] if `model` is that name, optionally followed by `:MODELS`, `#SET` or `@OWNERS`.
-#[must_use]
 pub fn virtual_model(model: &str) -> Option<&'static str> {
     let name = model.split([':', '#', '@']).next()?;
     [AUTO, COUNCIL].into_iter().find(|known| *known == name)
 }
 
 /// Returns whether the gateway chooses the models for this name. No server can have such a name.
-#[must_use]
 pub fn is_virtual(model: &str) -> bool {
     virtual_model(model).is_some()
 }

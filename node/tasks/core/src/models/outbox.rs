@@ -73,19 +73,16 @@ impl Outbox {
         tab.charge(self.delivered.tokens().saturating_sub(before.tokens()), now);
     }
 
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.pieces.is_empty()
     }
 
     /// Returns the number of unread bytes.
-    #[must_use]
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns the usage that has been charged.
-    #[must_use]
     pub const fn delivered(&self) -> Usage {
         self.delivered
     }

@@ -72,13 +72,11 @@ impl From<Value> for Payload {
 
 impl Payload {
     /// Parses a whole answer. Bytes that are not JSON give a payload without text, usage or ending.
-    #[must_use]
     pub fn parse(bytes: &[u8]) -> Self {
         parse_untrusted(bytes).unwrap_or(Value::Null).into()
     }
 
     /// Parses one event, like [`Self::parse`].
-    #[must_use]
     pub fn of_event(event: &Event) -> Self {
         let mut payload = Self::parse(event.data.as_bytes());
         if event.name.as_deref() == Some("error") {
@@ -98,13 +96,11 @@ impl Payload {
         data.lines().map(|line| (line, Self::parse(line.as_bytes())))
     }
 
-    #[must_use]
     pub const fn json(&self) -> &Value {
         &self.json
     }
 
     /// Returns `None` unless this is an error or the last event of a stream.
-    #[must_use]
     pub const fn ending(&self) -> Option<Ending> {
         self.ending
     }
@@ -179,7 +175,6 @@ impl Payload {
     }
 
     /// Returns the server's own token count.
-    #[must_use]
     pub fn usage(&self) -> Option<Usage> {
         usage_in(&self.json).or_else(|| usage_in(self.json.get("response")?))
     }
@@ -196,7 +191,6 @@ impl Payload {
     }
 
     /// Returns the first vector of an answer of the embeddings endpoint.
-    #[must_use]
     pub fn embedding(&self) -> Option<&Value> {
         self.json.pointer("/data/0/embedding")
     }

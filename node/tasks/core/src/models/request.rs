@@ -107,14 +107,12 @@ pub fn check_request(endpoint: Endpoint, body: &[u8]) -> Result<(), Refusal> {
 }
 
 /// Returns whether the gateway drops this top-level field, because the answer does not depend on it.
-#[must_use]
 pub fn is_optional_field(name: &str) -> bool {
     let folded = fold(name);
     folded == "service_tier" || lists(HINT_FIELDS, stem_of(&folded))
 }
 
 /// Returns whether the gateway drops a tool of this type, which the model server would run, if it is only on offer.
-#[must_use]
 pub fn is_optional_tool(kind: &str) -> bool {
     !is_client_tool(kind) && !DATA_TOOLS.contains(&kind)
 }

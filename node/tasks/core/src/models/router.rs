@@ -68,7 +68,6 @@ impl Router {
     ///
     /// Only servers that suit the request, have not just failed and are not saturated compete. An unattested rating
     /// counts only if none of them has an attested one. If no rated server competes, all candidates remain.
-    #[must_use]
     pub fn preferred(
         &self,
         mut candidates: Vec<(AgentId, Fit)>,
@@ -94,7 +93,6 @@ impl Router {
     /// Returns the candidates that suit a request best, for [`Self::choose`].
     ///
     /// It returns an unsuitable server if there is no other, because the client understands that server's own error.
-    #[must_use]
     pub fn shortlist(&self, candidates: &[(AgentId, Fit)], recent: &RecentFailures, now: TimeMs) -> Vec<AgentId> {
         let rank = |(agent, fit): (AgentId, Fit)| (fit.max(Fit::Cold), recent.is_last_resort(agent, now));
         let best = candidates.iter().copied().map(rank).min();

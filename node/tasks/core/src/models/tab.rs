@@ -12,7 +12,6 @@ const WRITE_OFF_MS: u64 = 600_000;
 const STEP_MS: u64 = 1_000;
 
 /// Returns the price of `tokens` at `rate` per 1,000 tokens, rounded up.
-#[must_use]
 pub const fn token_price(tokens: u64, rate: Uftns) -> Uftns {
     Uftns(tokens.saturating_mul(rate.0).div_ceil(1_000))
 }
@@ -51,18 +50,15 @@ impl Tab {
         }
     }
 
-    #[must_use]
     pub const fn paid(&self) -> u64 {
         self.paid
     }
 
-    #[must_use]
     pub const fn owed(&self) -> u64 {
         self.charged.saturating_sub(self.paid)
     }
 
     /// Returns whether a charge has been unpaid for more than five seconds.
-    #[must_use]
     pub fn is_overdue(&self, now: TimeMs) -> bool {
         self.age_ms(now) > GRACE_MS
     }

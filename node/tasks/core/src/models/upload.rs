@@ -66,12 +66,10 @@ impl Upload {
         Ok(())
     }
 
-    #[must_use]
     pub const fn total_bytes(&self) -> usize {
         self.total_bytes
     }
 
-    #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.received_bytes == self.total_bytes
     }
@@ -84,13 +82,11 @@ impl Upload {
 
 /// Returns what a request of `bytes` takes from a memory budget. A small one takes nothing, so that large ones cannot
 /// lock it out. The limits on the number of calls bound its memory.
-#[must_use]
 pub const fn large_request_bytes(bytes: usize) -> usize {
     if bytes > INLINE_BYTES_MAX { bytes } else { 0 }
 }
 
 /// Returns the size of the piece after one of `sent_bytes`, whose round trip `took` this long.
-#[must_use]
 pub fn next_piece_bytes(sent_bytes: usize, took: Duration) -> usize {
     let took_ms = usize::try_from(took.as_millis()).unwrap_or(usize::MAX);
     let fitting = sent_bytes.saturating_mul(PIECE_TIME_MS).checked_div(took_ms).unwrap_or(usize::MAX);
@@ -98,7 +94,6 @@ pub fn next_piece_bytes(sent_bytes: usize, took: Duration) -> usize {
 }
 
 /// Returns the time that `bytes` take on the slowest accepted uplink.
-#[must_use]
 pub const fn transfer_time_max(bytes: usize) -> Duration {
     Duration::from_millis((bytes as u64).div_ceil(BYTES_PER_MS_MIN))
 }

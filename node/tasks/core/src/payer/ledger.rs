@@ -9,7 +9,6 @@ use mesh30k_ledger::types::{EscrowId, TimeMs, TxId, Uftns};
 use crate::order::Slot;
 
 /// This node's copy of the final state. It may lag behind the network, and may advance between two reads.
-#[allow(clippy::missing_errors_doc, reason = "every method fails only on a storage error")]
 pub trait LedgerView {
     /// Returns whether no further block can execute a transaction that this node signed at `signed_at`. The time of the
     /// last block decides, because the node's clock says nothing about the blocks that the node has not seen.

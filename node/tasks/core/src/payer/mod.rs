@@ -60,7 +60,6 @@ pub enum Action {
 }
 
 /// Describes the cause of an [`Action::Wait`], as text that follows "the task is".
-#[must_use]
 pub fn waiting_reason(cause: &Failure) -> String {
     let awaited = if cause.code == FailureCode::Internal { "this node's disk" } else { "the ledger" };
     format!("waiting for {awaited}: {cause}")
@@ -128,14 +127,12 @@ pub struct Payer {
 
 impl Payer {
     /// Opens an escrow. After a failure, it may still open unless [`Event::EscrowClosed`] was recorded.
-    #[must_use]
     pub fn open(open: EscrowOpen) -> Self {
         Self::new(Goal::Open(Box::new(open)), AT_ONCE)
     }
 
     /// Pays for a part, or returns `None` if it has no accepted execution. After a failure, it may still be paid unless
     /// [`Event::Dropped`] was recorded.
-    #[must_use]
     pub fn release(part: u32, state: &PartState, now: TimeMs) -> Option<Self> {
         let PartState::Accepted { execution, releases } = state else { return None };
         let release = Box::new(EscrowRelease {
@@ -149,20 +146,17 @@ impl Payer {
     }
 
     /// Closes an escrow whose opening was signed at or before `signed_at`. This never fails.
-    #[must_use]
     pub const fn cancel(escrow: EscrowId, signed_at: TimeMs) -> Self {
         Self::new(Goal::Cancel { opening: Signed { tx: escrow, at: signed_at } }, None)
     }
 
     /// Tries once to close an escrow that its owner would otherwise close later.
-    #[must_use]
     pub fn try_cancel(escrow: EscrowId, now: TimeMs) -> Self {
         Self { deadline: AT_ONCE, ..Self::cancel(escrow, now) }
     }
 
     /// Opens an escrow with one slot, and pays `receipt` from it. If that fails, it cancels the escrow. In the end no
     /// money is locked, and a failure means that the receipt is certainly unpaid.
-    #[must_use]
     pub fn purchase(open: EscrowOpen, receipt: &TaskReceipt) -> Self {
         Self { purchase: Some(Purchase::Opening(Box::new(*receipt))), ..Self::open(open) }
     }

@@ -34,7 +34,6 @@ pub struct GpuState {
 
 impl GpuNeed {
     /// Returns the number of cards.
-    #[must_use]
     pub const fn cards(self) -> u32 {
         match self {
             Self::None => 0,
@@ -55,31 +54,26 @@ impl GpuNeed {
 
 impl GpuState {
     /// Returns the largest share that this card can ever grant. It is 0 if its memory is unknown.
-    #[must_use]
     pub const fn share_bytes_max(&self) -> u64 {
         self.total_bytes.saturating_sub(MARGIN_BYTES)
     }
 
     /// Returns the most that other programs may use of a card that is taken whole.
-    #[must_use]
     pub fn tolerated_bytes(&self) -> u64 {
         MARGIN_BYTES.max(self.total_bytes / TOLERATED_PARTS)
     }
 
     /// Returns whether other programs keep the card from being taken whole.
-    #[must_use]
     pub fn is_used_by_others(&self) -> bool {
         self.other_bytes > self.tolerated_bytes()
     }
 
     /// Returns whether a job or a model holds the card, or a share of it.
-    #[must_use]
     pub const fn is_held(&self) -> bool {
         self.reserved_bytes > 0
     }
 
     /// Returns whether the card can be taken whole now.
-    #[must_use]
     pub fn is_free(&self) -> bool {
         !self.is_held() && self.unreserved_use_bytes() <= self.tolerated_bytes()
     }

@@ -13,13 +13,11 @@ const IDLE_READING_MS: u64 = 10_000;
 
 impl Queue {
     /// Returns the state of each card.
-    #[must_use]
     pub fn gpus(&self) -> Vec<GpuState> {
         self.cards.iter().map(Card::state).collect()
     }
 
     /// Returns the indices of the cards that an entry holds.
-    #[must_use]
     pub fn gpus_of(&self, ticket: Ticket) -> Vec<usize> {
         let held = self.cards.iter().enumerate().filter(|(_, card)| card.is_held_by(ticket));
         held.map(|(index, _)| index).collect()
@@ -34,7 +32,6 @@ impl Queue {
     }
 
     /// Returns how often the queue now wants [`Self::set_gpu_memory`].
-    #[must_use]
     pub fn gpu_memory_interval_ms(&self) -> u64 {
         let is_lingering = self.cards.iter().any(|card| card.state().lingering_bytes > 0);
         if is_lingering && !self.line.is_empty() {

@@ -44,7 +44,6 @@ impl Holding {
 
 impl Queue {
     /// Returns what runs here, for the other hosts.
-    #[must_use]
     pub fn holdings(&self, now_ms: u64) -> Vec<Holding> {
         let mut holdings = BTreeMap::new();
         for entry in self.entries.values().filter(|entry| entry.stage == Stage::Running && entry.kind == Kind::Job) {
@@ -59,7 +58,6 @@ impl Queue {
     }
 
     /// Returns how often the queue wants the other hosts' holdings, or `None` while it has no use for them.
-    #[must_use]
     pub fn holdings_interval_ms(&self) -> Option<u64> {
         let round_ms = self.shares.round_ms();
         let mut waiting = self.entries.values().filter(|entry| entry.wants_to_run());

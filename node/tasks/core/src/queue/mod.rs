@@ -172,7 +172,6 @@ impl Claim {
 
 impl Demand {
     /// Returns the demand as a number of jobs that each need `part`, on a host that has `host`. Rounds up.
-    #[must_use]
     pub fn in_units_of(&self, part: Capacity, host: Capacity) -> u32 {
         let slots = host.slots_for(part);
         let free_slots = host.saturating_sub(self.needs).slots_for(part);
@@ -247,7 +246,6 @@ impl Entry {
 
 impl Queue {
     /// Creates an empty queue. Foreign jobs may use the cores and the memory of `offered`, and every GPU.
-    #[must_use]
     pub fn new(machine: Capacity, offered: Capacity, waiting_max: usize) -> Self {
         Self {
             machine,
@@ -263,7 +261,6 @@ impl Queue {
     }
 
     /// Returns what all foreign jobs, or all jobs, may hold together now.
-    #[must_use]
     pub const fn capacity(&self, is_foreign: bool) -> Capacity {
         if is_foreign { self.offered } else { self.machine }
     }
@@ -274,7 +271,6 @@ impl Queue {
     }
 
     /// Returns the current load.
-    #[must_use]
     pub fn demand(&self) -> Demand {
         let mut demand = Demand::default();
         for entry in self.entries.values() {
@@ -296,7 +292,6 @@ impl Queue {
     }
 
     /// Returns how many such jobs the idle host runs at the same time, and the current load as a number of such jobs.
-    #[must_use]
     pub fn slots_and_load(&self, needs: Capacity, gpu_share_bytes: Option<u64>, is_foreign: bool) -> (u32, u32) {
         let host = self.capacity(is_foreign);
         let demand = self.demand();

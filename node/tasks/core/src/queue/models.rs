@@ -10,7 +10,6 @@ impl Queue {
 
     /// Returns whether a model should give way: a waiter that would start without the models lacks host memory or GPU
     /// memory that this one holds. A waiter asks only for the cards on which the models hold the least that it lacks.
-    #[must_use]
     pub fn is_awaited(&self, ticket: Ticket) -> bool {
         let Some(model) = self.entries.get(&ticket) else { return false };
         let free = self.room_beside(|_| true);

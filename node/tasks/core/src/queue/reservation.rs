@@ -31,7 +31,6 @@ impl Queue {
     }
 
     /// Returns the state of a reservation that holds resources.
-    #[must_use]
     pub fn turn(&self, ticket: Ticket, now_ms: u64) -> Option<Turn> {
         let entry =
             self.entries.get(&ticket).filter(|it| it.kind == Kind::Reservation && it.stage == Stage::Running)?;

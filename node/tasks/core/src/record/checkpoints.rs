@@ -11,7 +11,6 @@ const WARNINGS_MAX: usize = 8;
 
 impl TaskRecord {
     /// Returns the checkpoint from which a part's next run continues.
-    #[must_use]
     pub fn checkpoint(&self, part: u32) -> Option<Checkpoint> {
         self.checkpoints.get(&part).copied()
     }
@@ -22,13 +21,11 @@ impl TaskRecord {
     }
 
     /// Returns whether a checkpoint would replace the part's. A host that was away may return with an older one.
-    #[must_use]
     pub fn is_newer_checkpoint(&self, part: u32, checkpoint: &Checkpoint) -> bool {
         self.waiting.contains(&part) && self.checkpoint(part).is_none_or(|own| own.progress_ms < checkpoint.progress_ms)
     }
 
     /// Returns whether a warning is new, and the task has room for it.
-    #[must_use]
     pub fn takes_warning(&self, warning: &str) -> bool {
         self.warnings.len() < WARNINGS_MAX && !self.warnings.iter().any(|known| known == warning)
     }

@@ -27,7 +27,6 @@ impl TaskRecord {
     }
 
     /// Returns the dispute about the payment in `tx`, unless that was refunded.
-    #[must_use]
     pub fn dispute(&self, tx: &TxId) -> Option<Dispute> {
         self.disputes.get(tx).copied()
     }

@@ -66,25 +66,21 @@ impl Submission {
     }
 
     /// Returns the person whose task this is.
-    #[must_use]
     pub const fn person(&self) -> Person {
         Person { node: self.requester, token: self.token_name }
     }
 
     /// Returns whether a token, a login or an agent submitted the task, and not the node's owner.
-    #[must_use]
     pub const fn is_delegated(&self) -> bool {
         self.token.is_some() || self.spec.options.is_delegated
     }
 
     /// Returns how the task is verified. The node fills this in when it accepts the task.
-    #[must_use]
     pub fn verify(&self) -> Verify {
         self.spec.options.verify.unwrap_or_default()
     }
 
     /// Returns the job of a part, without secrets, or `None` if the part does not exist or the program is not WASI.
-    #[must_use]
     pub fn job(&self, part: u32) -> Option<Job> {
         let Program::Wasm(program) = &self.spec.program else { return None };
         Some(program.job(self.spec.parts.get(part as usize)?))
@@ -93,7 +89,6 @@ impl Submission {
     /// Returns the key of a part in the result cache, or `None` if its results are not cached.
     ///
     /// Each token has its own keys, because a hit would reveal that another person has run the same job.
-    #[must_use]
     pub fn cache_key(&self, part: u32) -> Option<Hash> {
         let part = self.spec.parts.get(part as usize)?;
         let job = match &self.spec.program {
@@ -109,31 +104,26 @@ impl Submission {
     }
 
     /// Returns whether the task has secrets. A stored submission holds only their names.
-    #[must_use]
     pub fn has_secrets(&self) -> bool {
         !self.spec.options.secrets.is_empty()
     }
 
     /// Returns whether the task runs a native program.
-    #[must_use]
     pub const fn is_native(&self) -> bool {
         matches!(self.spec.program, Program::Native(_))
     }
 
     /// Returns whether the task's free runs outlast a silent host and a full disk.
-    #[must_use]
     pub const fn is_patient(&self, kind: NetworkKind) -> bool {
         kind.is_membership_closed() && self.spec.is_patient() && !self.spec.options.at_most_once
     }
 
     /// Returns whether a run on this candidate needs no escrow.
-    #[must_use]
     pub fn is_free_on(&self, candidate: &Candidate, kind: NetworkKind) -> bool {
         candidate.is_local || self.is_native() || !kind.is_work_paid() && candidate.rate.is_zero()
     }
 
     /// Returns the module hash and the capability that the task's escrows carry.
-    #[must_use]
     pub fn program(&self) -> (Hash, Capabilities) {
         let skill = self.agents.and_then(|agents| agents.skill).unwrap_or_default();
         match &self.spec.program {

@@ -8,21 +8,16 @@ use crate::status::Stage;
 
 impl TaskRecord {
     /// Returns whether a freeze holds up all of the task's work.
-    #[must_use]
     pub const fn is_frozen(&self) -> bool {
         self.frozen_since.is_some()
     }
 
     /// Returns the time that counts towards the task's timeout, in milliseconds.
-    #[must_use]
     pub fn elapsed_ms(&self, now: TimeMs) -> u64 {
         self.frozen_since.unwrap_or(now).since_ms(self.started)
     }
 
     /// Checks the task's timeout. Time in the backlog counts, but frozen time does not.
-    ///
-    /// # Errors
-    /// Returns `TimedOut` if the task has exceeded it.
     pub fn check_timeout(&self, submission: &Submission, now: TimeMs) -> Result<(), Failure> {
         let exceeded = submission.spec.options.timeout_ms.filter(|timeout_ms| self.elapsed_ms(now) > *timeout_ms);
         let Some(timeout) = exceeded.map(SpanMs) else { return Ok(()) };
@@ -30,7 +25,6 @@ impl TaskRecord {
     }
 
     /// Returns the event to log if `freeze` now holds up the task, or none does. Returns `None` if that is no change.
-    #[must_use]
     pub fn change_of_freeze(&self, freeze: Option<&Failure>) -> Option<Event> {
         match freeze {
             Some(freeze) if !self.is_frozen() => Some(Event::Frozen { detail: freeze.to_string() }),

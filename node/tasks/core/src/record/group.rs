@@ -39,31 +39,26 @@ impl Group {
 
 impl TaskRecord {
     /// Returns the start time of a gang, once it is decided. It never changes.
-    #[must_use]
     pub fn start_at(&self) -> Option<MeshTimeUs> {
         self.group.as_ref()?.start_at
     }
 
     /// Returns whether the task is a gang without a start time, so that none of its runs can have started.
-    #[must_use]
     pub fn is_gathering(&self) -> bool {
         self.group.as_ref().is_some_and(|group| group.together && group.start_at.is_none())
     }
 
     /// Returns the start that a part's host has reported.
-    #[must_use]
     pub fn start_of(&self, part: u32) -> Option<PartStart> {
         self.group.as_ref()?.starts.get(&part).copied()
     }
 
     /// Returns whether the task is a group, and enough of its parts have succeeded.
-    #[must_use]
     pub fn has_met_minimum(&self) -> bool {
         self.group_status().is_some_and(|group| group.is_met())
     }
 
     /// Describes the first part that has failed, for a task whose parts are ranks.
-    #[must_use]
     pub fn failure_of_rank(&self) -> Option<Failure> {
         let rank = *self.failed.first()?;
         let state = self.parts.get(rank as usize)?;

@@ -109,7 +109,6 @@ pub struct TaskRecord {
 
 impl TaskRecord {
     /// Returns the record of a task that has just been submitted.
-    #[must_use]
     pub fn new(submission: &Submission) -> Self {
         let spec = &submission.spec;
         let at = submission.at;
@@ -239,7 +238,6 @@ impl TaskRecord {
 
     /// Returns the summary for clients. `submission` must be the one that created this record. The caller adds the
     /// [progress](Self::progress).
-    #[must_use]
     pub fn status(&self, submission: &Submission, version: u64) -> TaskStatus {
         let first_failure = || Some(self.parts.get(*self.failed.first()? as usize)?.result()?.exit.code());
         TaskStatus {
@@ -280,79 +278,65 @@ impl TaskRecord {
     }
 
     /// Returns the amount that the task may still lock.
-    #[must_use]
     pub fn room(&self) -> Uftns {
         Uftns(self.max_cost.0.saturating_sub(self.bill.cost_uftns.0).saturating_sub(self.funds.locked().0))
     }
 
-    #[must_use]
     pub const fn max_cost(&self) -> Uftns {
         self.max_cost
     }
 
     /// Returns an upper bound on what the model calls of the task's jobs have cost.
-    #[must_use]
     pub const fn model_calls_cost(&self) -> Uftns {
         self.model_calls_cost
     }
 
-    #[must_use]
     pub const fn mandate(&self) -> Option<&Mandate> {
         self.mandate.as_ref()
     }
 
-    #[must_use]
     pub fn bill(&self) -> Bill {
         Bill { locked_uftns: self.funds.locked(), ..self.bill }
     }
 
-    #[must_use]
     pub const fn state(&self) -> TaskState {
         self.state
     }
 
     /// Returns when the task was submitted, stopped waiting for power or tasks, or was last retried, plus frozen time.
-    #[must_use]
     pub const fn started(&self) -> TimeMs {
         self.started
     }
 
-    #[must_use]
     pub const fn ended(&self) -> Option<TimeMs> {
         self.ended
     }
 
     /// Returns whether the task may still wait for cleaner power. A retried task starts at once.
-    #[must_use]
     pub fn is_deferred(&self) -> bool {
         self.is_deferred && !self.waiting.is_empty()
     }
 
     /// Returns whether the task has dependencies that it has not yet seen succeed.
-    #[must_use]
     pub const fn is_blocked(&self) -> bool {
         self.inherited.is_none()
     }
 
     /// Returns what the task has inherited, unless it is blocked.
-    #[must_use]
     pub const fn inherited(&self) -> Option<&Inherited> {
         self.inherited.as_ref()
     }
 
     /// Returns whether a client has asked to cancel the task.
-    #[must_use]
     pub const fn is_cancelling(&self) -> bool {
         self.is_cancelling
     }
 
-    #[must_use]
     pub const fn is_settled(&self) -> bool {
         self.is_settled
     }
 
     /// Returns whether clients have read all outputs.
-    #[must_use]
     pub const fn is_read(&self) -> bool {
         self.is_read
     }
@@ -362,19 +346,16 @@ impl TaskRecord {
         self.liars.values()
     }
 
-    #[must_use]
     pub fn timeline(&self) -> &[TimelineEntry] {
         &self.timeline
     }
 
     /// Returns whether the timeline has no room for routine entries.
-    #[must_use]
     pub const fn is_timeline_full(&self) -> bool {
         self.timeline.len() >= TIMELINE_MAX
     }
 
     /// Returns whether an [`Event::Note`] of this stage would enter the timeline.
-    #[must_use]
     pub const fn has_room_for(&self, stage: Stage) -> bool {
         match stage {
             Stage::Retried | Stage::Failed => self.timeline.len() < 2 * TIMELINE_MAX,

@@ -85,13 +85,11 @@ pub(super) struct PartHistory {
 
 impl PartState {
     /// Returns the part's result if it is done.
-    #[must_use]
     pub fn result(&self) -> Option<&PartResult> {
         if let Self::Done(result) = self { Some(result) } else { None }
     }
 
     /// Returns the reason if the part has ended without a result.
-    #[must_use]
     pub fn failure(&self) -> Option<&Failure> {
         if let Self::Failed(failure) = self { Some(failure) } else { None }
     }
@@ -108,7 +106,6 @@ impl PartState {
 
 impl TaskRecord {
     /// Returns the state of each part, in order.
-    #[must_use]
     pub fn parts(&self) -> &[PartState] {
         &self.parts
     }
@@ -119,25 +116,21 @@ impl TaskRecord {
     }
 
     /// Returns the indices of the parts in the state [`PartState::Waiting`].
-    #[must_use]
     pub const fn waiting(&self) -> &BTreeSet<u32> {
         &self.waiting
     }
 
     /// Returns the number of parts without a result.
-    #[must_use]
     pub fn parts_left(&self) -> u32 {
         u32::try_from(self.parts.len()).unwrap_or(u32::MAX).saturating_sub(self.parts_done)
     }
 
     /// Returns the number of parts with a non-zero exit code or a failure.
-    #[must_use]
     pub fn parts_failed(&self) -> u32 {
         u32::try_from(self.failed.len()).unwrap_or(u32::MAX)
     }
 
     /// Returns why the task fails if some parts have ended without a result. It has the code of the first one.
-    #[must_use]
     pub fn failure_of_parts(&self) -> Option<Failure> {
         let stopped =
             || self.parts.iter().any(PartState::is_stopped).then(|| Failure::incomplete("a part was stopped"));
@@ -168,7 +161,6 @@ impl TaskRecord {
     }
 
     /// Returns the id with which a part orders `work` from a candidate now.
-    #[must_use]
     pub fn run_id(&self, part: u32, on: CandidateId, work: Hash) -> RunId {
         let attempt = self.histories.get(part as usize).map_or(0, |history| history.next_attempt);
         let placed = self.run_on(part, on).map(|run| run.id).filter(|id| id.work == work);
@@ -176,19 +168,16 @@ impl TaskRecord {
     }
 
     /// Returns the run that has given a part its result, or else the one that was placed last.
-    #[must_use]
     pub fn latest_run(&self, part: u32) -> Option<&PlacedRun> {
         self.histories.get(part as usize)?.latest.as_deref()
     }
 
     /// Returns the failed result of a part that waits for another run, because its host may have been at fault.
-    #[must_use]
     pub fn doubted_result(&self, part: u32) -> Option<&PartResult> {
         self.doubted.get(&part)
     }
 
     /// Returns the runs that may be in progress for a part, in the order in which they were placed.
-    #[must_use]
     pub fn runs_of(&self, part: u32) -> &[PlacedRun] {
         match self.parts.get(part as usize) {
             Some(PartState::Waiting { runs }) => runs,
@@ -197,7 +186,6 @@ impl TaskRecord {
     }
 
     /// Returns the run that may be in progress for a part on a candidate.
-    #[must_use]
     pub fn run_on(&self, part: u32, on: CandidateId) -> Option<&PlacedRun> {
         self.runs_of(part).iter().find(|run| run.on == on)
     }
@@ -214,7 +202,6 @@ impl TaskRecord {
     }
 
     /// Returns the number of parts that wait to be sent to a host.
-    #[must_use]
     pub fn unplaced_parts(&self) -> u32 {
         if self.ended.is_some() {
             return 0;
@@ -252,7 +239,6 @@ impl TaskRecord {
     }
 
     /// Returns the host of a part's result, or else of its latest run.
-    #[must_use]
     pub fn host_of(&self, part: u32) -> Option<NodeId> {
         match self.parts.get(part as usize)?.result() {
             Some(result) => result.run.map(|run| run.host),
@@ -261,20 +247,17 @@ impl TaskRecord {
     }
 
     /// Returns whether a client is known to have read a part's output.
-    #[must_use]
     pub fn is_output_read(&self, part: u32) -> bool {
         self.is_read || self.histories.get(part as usize).is_some_and(|history| history.is_read)
     }
 
     /// Returns whether any output is not known to have been read.
-    #[must_use]
     pub fn has_unread_outputs(&self) -> bool {
         !self.is_read && self.results().any(|(part, _)| !self.is_output_read(part))
     }
 
     /// Returns whether an event belongs in the journal. Hosts may interrupt a part without end, so only its first
     /// placements do. If the node restarts after more than these, the part starts again.
-    #[must_use]
     pub fn must_store(&self, event: &Event) -> bool {
         let placements = |part: u32| self.histories.get(part as usize).map_or(0, |history| history.placements);
         match *event {

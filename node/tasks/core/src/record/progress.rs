@@ -115,7 +115,6 @@ impl Pace {
 
 impl TaskRecord {
     /// Returns the status of a part, or `None` if it does not exist.
-    #[must_use]
     pub fn part_status(&self, part: u32, live: &LiveRuns) -> Option<PartStatus> {
         let state = self.parts.get(part as usize)?;
         Some(match self.live_run(part, live) {
@@ -126,7 +125,6 @@ impl TaskRecord {
     }
 
     /// Returns when a part's program has run, or `None` if it is not known to have started.
-    #[must_use]
     pub fn part_time(&self, part: u32, live: &LiveRuns, now: TimeMs) -> Option<PartTime> {
         if let Some(run) = self.live_run(part, live).filter(|run| run.status != PartStatus::Queued) {
             let seen = self.runs_of(part).iter().find(|placed| placed.on.host == run.host).and_then(|it| it.started);
@@ -145,13 +143,11 @@ impl TaskRecord {
     }
 
     /// Returns the host of a part's most advanced run, if it has one.
-    #[must_use]
     pub fn live_host(&self, part: u32, live: &LiveRuns) -> Option<NodeId> {
         self.live_run(part, live).map(|run| run.host)
     }
 
     /// Counts the parts by status, and estimates the remaining time. Its cost depends only on the size of `live`.
-    #[must_use]
     pub fn progress(&self, live: &LiveRuns, now: TimeMs) -> TaskProgress {
         let mut parts: BTreeMap<PartStatus, u32> = BTreeMap::new();
         let mut add = |status, count: u32| {

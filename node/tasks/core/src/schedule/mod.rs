@@ -124,7 +124,6 @@ impl Candidate {
 
 impl Scheduler {
     /// Creates a scheduler without candidates.
-    #[must_use]
     pub const fn new(prefer: Prefer) -> Self {
         Self {
             prefer,
@@ -160,7 +159,6 @@ impl Scheduler {
     }
 
     /// Returns the current candidates.
-    #[must_use]
     pub fn candidates(&self) -> &[Candidate] {
         &self.candidates
     }
@@ -168,7 +166,6 @@ impl Scheduler {
     /// Chooses a candidate for a part with `input_bytes` of its own input, or returns `None` if the part should wait.
     ///
     /// `backlog` is the number of other parts that are waiting, and `is_allowed` excludes candidates for this part.
-    #[must_use]
     pub fn choose(
         &self,
         input_bytes: u64,
@@ -222,13 +219,11 @@ impl Scheduler {
     }
 
     /// Returns whether a part that has taken `elapsed_ms` so far should also be started on a second candidate.
-    #[must_use]
     pub fn is_straggler(&self, elapsed_ms: u64) -> bool {
         self.slowest_ms.is_some_and(|ms| elapsed_ms > ms.saturating_mul(STRAGGLER_FACTOR).max(STRAGGLER_MS_MIN))
     }
 
     /// Returns whether a task still waits for a candidate, which it does until the candidate has only refused for 10 s.
-    #[must_use]
     pub fn is_working(&self, candidate: &Candidate, now: TimeMs) -> bool {
         self.load(candidate).refusing_since.is_none_or(|since| now.since_ms(since) < PREFERENCE_WAIT_MS)
     }
@@ -352,7 +347,6 @@ impl fmt::Display for Placement {
 }
 
 /// Returns the intensity of a host's power in mg of CO2e per kWh: that of its grid, less its attested renewable share.
-#[must_use]
 pub fn net_mg_per_kwh(grid_mg_per_kwh: u64, renewable_ppm: u32) -> u64 {
     grid_mg_per_kwh.saturating_mul(1_000_000_u64.saturating_sub(renewable_ppm.into())) / 1_000_000
 }

@@ -17,7 +17,6 @@ pub struct NewLimits {
 
 impl NewLimits {
     /// Returns `old` with these limits.
-    #[must_use]
     pub fn applied_to(self, old: ResourceRequest) -> ResourceRequest {
         ResourceRequest {
             cpus: self.cpus.unwrap_or(old.cpus),

@@ -42,7 +42,6 @@ pub struct Prefix(Arc<PathBuf>);
 
 impl Prefix {
     /// Returns the absolute path. A job must see the directory at this same path.
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
     }

@@ -66,9 +66,6 @@ pub struct Resolved {
 
 impl Environments {
     /// Opens the cache in `dir`, and deletes what an interrupted build has left there.
-    ///
-    /// # Errors
-    /// Fails if `dir` cannot be created or read.
     pub fn new(runner: Runner, dir: PathBuf, quota_bytes: u64) -> io::Result<Self> {
         Ok(Self {
             runner,

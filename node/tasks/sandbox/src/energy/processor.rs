@@ -28,7 +28,6 @@ impl Processor {
     pub const UNKNOWN: Self = Self { core_mw: UNKNOWN_CORE_MW, method: EnergyMethod::UnknownProcessor };
 
     /// Looks up the processor that the text of `/proc/cpuinfo` describes.
-    #[must_use]
     pub fn of(cpuinfo: &str) -> Self {
         core_mw(cpuinfo).map_or(Self::UNKNOWN, |core_mw| Self { core_mw, method: EnergyMethod::Tdp })
     }

@@ -27,7 +27,6 @@ struct Domain {
 
 impl Rapl {
     /// Starts to count from now. Returns `None` if `powercap` has no package, or if one of the counters is unreadable.
-    #[must_use]
     pub fn start(powercap: &Path) -> Option<Self> {
         let mut domains = Vec::new();
         let mut has_package = false;

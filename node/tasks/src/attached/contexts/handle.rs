@@ -77,7 +77,6 @@ pub struct PreparedContext {
 
 impl PreparedContext {
     /// Returns the absolute path of the directory.
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.directory.path
     }
@@ -152,7 +151,6 @@ impl Contexts {
     }
 
     /// Returns whether the change with this revision survives a crash.
-    #[must_use]
     pub fn is_saved(&self, revision: u64) -> bool {
         revision <= self.state().saved_revision
     }
@@ -168,7 +166,6 @@ impl Contexts {
 
     /// Records that an agent's handler refused a context, so that the agent does not catch up with it.
     /// Returns a revision for [`Self::is_saved`], unless the agent was detached.
-    #[must_use]
     pub fn decline(&self, agent: AgentId, prepared: &PreparedContext) -> Option<u64> {
         let version = prepared.switch.version;
         let mut state = self.state();

@@ -159,7 +159,6 @@ impl LoggedCall {
     }
 
     /// Returns a handle that can outlive the call.
-    #[must_use]
     pub fn entry(&self) -> CallEntry {
         self.0.clone()
     }

@@ -25,7 +25,6 @@ const MARGIN: f64 = 18.0;
 const COLUMNS: usize = 130;
 
 /// Renders the chart of one scenario as SVG.
-#[must_use]
 pub fn figure(report: &ArrivalReport, scenario: Scenario) -> String {
     let rows: Vec<&Row> = report.rows.iter().filter(|row| row.scenario == scenario).collect();
     let least: f64 = if rows.len() < 4 { 530.0 } else { 0.0 };

@@ -67,9 +67,6 @@ struct PutBody {
 }
 
 /// Runs a member until the process is killed.
-///
-/// # Errors
-/// Fails if the data directory cannot be opened or an address cannot be bound.
 pub fn run(part: &MemberConfig) -> Result<()> {
     // Use one worker thread, like the nodes of a local testnet, because all members share this machine.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;

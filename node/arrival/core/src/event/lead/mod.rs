@@ -56,7 +56,6 @@ pub struct AgentLink {
 
 impl AgentLink {
     /// Returns whether the agent is a program, model or person outside its node.
-    #[must_use]
     pub const fn is_attached(&self) -> bool {
         self.capabilities & Capabilities::ATTACHED.0 != 0
     }
@@ -110,7 +109,6 @@ pub struct LeadCounters {
 
 impl LeadCounters {
     /// Returns every counter with its name.
-    #[must_use]
     pub const fn rows(&self) -> [(&'static str, u64); 14] {
         [
             ("lead_foreign", self.foreign),
@@ -171,7 +169,6 @@ pub struct LeadMachine {
 
 impl LeadMachine {
     /// Creates the state machine for `cluster`, with `anchor` as its time source and no agents.
-    #[must_use]
     pub fn new(cluster: ClusterId, anchor: NodeId, params: ArrivalParams) -> Self {
         Self {
             anchor,
@@ -375,7 +372,6 @@ impl LeadMachine {
     }
 
     /// Returns the time at which to call [`Self::poll`] next.
-    #[must_use]
     pub fn next_wakeup(&self) -> Option<MeshTimeUs> {
         let probes = self.model.members.values().map(|m| m.probes.due());
         let runs = self.runs.values().filter_map(EventRun::next_wakeup);
@@ -383,7 +379,6 @@ impl LeadMachine {
     }
 
     /// Returns the measurements of the cluster's agents.
-    #[must_use]
     pub const fn model(&self) -> &ClusterModel {
         &self.model
     }
@@ -394,13 +389,11 @@ impl LeadMachine {
     }
 
     /// Returns whether `event` is in progress at this cluster lead.
-    #[must_use]
     pub fn is_in_progress(&self, event: EventId) -> bool {
         self.runs.contains_key(&event)
     }
 
     /// Returns whether the cluster has had no events or initial measurements for a minute.
-    #[must_use]
     pub fn is_idle(&self, now: MeshTimeUs) -> bool {
         now.since_us(self.busy_at) >= IDLE_AFTER_US
     }
@@ -409,7 +402,6 @@ impl LeadMachine {
     /// target probability.
     ///
     /// Returns `None` if the agent is down, because the prediction does not apply then.
-    #[must_use]
     pub fn promised_work_us(&self, event: EventId, agent: AgentId) -> Option<f64> {
         let dispatch = self.runs.get(&event)?.agents.get(&agent)?;
         let down = self.model.members.get(&agent).is_none_or(Member::is_down);
@@ -417,19 +409,16 @@ impl LeadMachine {
     }
 
     /// Returns the fault counters.
-    #[must_use]
     pub fn counters(&self) -> LeadCounters {
         self.counters
     }
 
     /// Returns the cluster's id.
-    #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.model.cluster
     }
 
     /// Returns this cluster lead's clock error according to its hosts' reports, in microseconds.
-    #[must_use]
     pub fn own_error_us(&self) -> f64 {
         self.own_clock.verdict.error_us
     }

@@ -179,7 +179,6 @@ impl ClusterModel {
     }
 
     /// Returns the measurements of each agent.
-    #[must_use]
     pub fn agents(&self, now: MeshTimeUs) -> Vec<AgentView> {
         let tails = self.tail_readings();
         self.members.values().map(|m| self.view(m, now, &tails)).collect()
@@ -199,7 +198,6 @@ impl ClusterModel {
     }
 
     /// Returns an agent's clock estimate.
-    #[must_use]
     pub fn clock_of(&self, agent: AgentId, now: MeshTimeUs) -> Option<ClockEstimate> {
         self.members.get(&agent)?.clock.estimate(now)
     }
@@ -272,7 +270,6 @@ impl ClusterModel {
     }
 
     /// Computes the cluster's lead-time report.
-    #[must_use]
     pub fn lead_time_report(&self, now: MeshTimeUs) -> LeadTimeReport {
         let mut report = LeadTimeReport::empty(Scope::Cluster(self.cluster), now);
         report.locked = self.lock.locked();

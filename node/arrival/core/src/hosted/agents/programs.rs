@@ -13,7 +13,6 @@ use crate::event::{AgentSlot, AnswerBody, EventId, Strategy};
 
 impl HostedAgent {
     /// Returns whether an external program does this agent's work.
-    #[must_use]
     pub const fn is_attached(&self) -> bool {
         self.capabilities & Capabilities::ATTACHED.0 != 0
     }
@@ -36,7 +35,6 @@ impl<H: Environment> HostedAgents<H> {
     }
 
     /// Returns whether a cluster lead has asked this attached agent to take part in the action.
-    #[must_use]
     pub fn has_program_slot(&self, event: EventId, agent: AgentId) -> bool {
         self.slots.get(&SlotKey { event, agent, slot: agent }).is_some_and(Slot::is_program)
     }

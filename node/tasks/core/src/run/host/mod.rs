@@ -93,7 +93,6 @@ pub struct HostRuns<O> {
 
 impl<O> HostRuns<O> {
     /// Creates an empty table. Serial numbers and epochs follow `first_number`, which must differ after a restart.
-    #[must_use]
     pub const fn new(first_number: u64) -> Self {
         Self { requesters: BTreeMap::new(), last_number: first_number, actions: VecDeque::new() }
     }
@@ -157,7 +156,6 @@ impl<O> HostRuns<O> {
     }
 
     /// Returns `None` if a watch has nothing to report. Otherwise returns how long to collect further changes.
-    #[must_use]
     pub fn batch_delay_ms(&self, from: NodeId, watch: &Watch) -> Option<u64> {
         let Some(requester) = self.requesters.get(&from).filter(|it| it.session == watch.session) else {
             return Some(0);
@@ -290,7 +288,6 @@ impl<O> HostRuns<O> {
     }
 
     /// Returns the run with this id, unless it has failed or was withdrawn.
-    #[must_use]
     pub fn find(&self, requester: NodeId, id: RunId) -> Option<RunRef> {
         let run = self.requesters.get(&requester)?.runs.get(&id)?;
         let is_alive = !matches!(run.state, State::Failed(_) | State::Withdrawn);
@@ -298,7 +295,6 @@ impl<O> HostRuns<O> {
     }
 
     /// Returns for how long the requester of a run has been silent, in milliseconds.
-    #[must_use]
     pub fn silent_ms(&self, of: RunRef, now: TimeMs) -> Option<u64> {
         let requester = self.requesters.get(&of.requester)?;
         Some(requester.silent_ms(requester.runs.get(&of.id)?, now))
@@ -310,7 +306,6 @@ impl<O> HostRuns<O> {
     }
 
     /// Returns the runs that have started, and whose requesters may still collect their results.
-    #[must_use]
     pub fn at_risk(&self) -> Vec<RunAtRisk> {
         let mut at_risk = Vec::new();
         for (&node, requester) in &self.requesters {

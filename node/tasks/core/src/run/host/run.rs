@@ -122,7 +122,6 @@ pub(super) enum Attention {
 
 impl Billing {
     /// Returns the funds of a paid run.
-    #[must_use]
     pub const fn funds(self) -> Option<Funds> {
         if let Self::Paid { funds, .. } = self { Some(funds) } else { None }
     }

@@ -52,7 +52,6 @@ pub enum CallError {
 
 impl CallError {
     /// Returns the failure of a request to `node`.
-    #[must_use]
     pub fn into_failure(self, node: NodeId) -> Failure {
         Failure::from(self).context(format_args!("node {node}"))
     }
@@ -141,7 +140,6 @@ impl<T> Channel<T> {
 
 impl<D: Clone> Link<D> {
     /// Creates a link without runs. `session` should be higher than that of any earlier link to the host.
-    #[must_use]
     pub const fn new(session: Session, now: TimeMs) -> Self {
         Self {
             session,
@@ -228,7 +226,6 @@ impl<D: Clone> Link<D> {
     }
 
     /// Returns what is known about a run.
-    #[must_use]
     pub fn view(&self, id: RunId) -> Option<View<D>> {
         Some(self.runs.get(&id)?.view(self.heard))
     }
@@ -239,26 +236,22 @@ impl<D: Clone> Link<D> {
     }
 
     /// Returns the session, which may have been raised since the link was created.
-    #[must_use]
     pub const fn session(&self) -> Session {
         self.session
     }
 
     /// Returns whether the latest watch had no answer.
-    #[must_use]
     pub const fn is_unanswered(&self) -> bool {
         self.silence.is_some()
     }
 
     /// Returns whether the link has nothing left to do, and may be dropped.
-    #[must_use]
     pub fn is_idle(&self) -> bool {
         let is_sending = self.commands.in_flight.is_some() || self.watch.in_flight.is_some();
         self.runs.is_empty() && self.outbox.is_empty() && !is_sending
     }
 
     /// Returns when a request that waits for its turn may be sent.
-    #[must_use]
     pub fn next_retry(&self, now: TimeMs) -> Option<TimeMs> {
         [self.commands.not_before, self.watch.not_before, self.starts.not_before]
             .into_iter()

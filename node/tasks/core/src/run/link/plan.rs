@@ -75,7 +75,6 @@ pub struct Pace {
 impl Plan {
     /// Returns the plan for a run of `work` on a candidate, under `agent`. `is_last_host` says that no other candidate
     /// can run the part.
-    #[must_use]
     pub fn new(
         submission: &Submission,
         work: &Work,
@@ -134,7 +133,6 @@ impl Plan {
 impl Patience {
     /// Returns how long the host of a run that has run for `running_ms` may be silent. `is_isolated` says that the
     /// requester reaches no other node either, so that the fault is probably its own.
-    #[must_use]
     pub fn ms(self, running_ms: u64, is_isolated: bool) -> u64 {
         if self.base_ms == 0 {
             return 0;

@@ -106,13 +106,11 @@ pub(super) struct Run<D> {
 
 impl Phase {
     /// Returns whether the host has said that the program has started.
-    #[must_use]
     pub const fn has_started(self) -> bool {
         matches!(self, Self::Running | Self::Ready | Self::Collecting | Self::Verifying)
     }
 
     /// Returns what clients see of a part whose run is in this phase.
-    #[must_use]
     pub const fn status(self) -> PartStatus {
         match self {
             Self::Sent | Self::Queued | Self::Ready => PartStatus::Queued,

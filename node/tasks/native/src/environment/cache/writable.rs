@@ -33,9 +33,6 @@ pub struct CacheLease {
 
 impl Caches {
     /// Opens the caches in `dir`. Blocks.
-    ///
-    /// # Errors
-    /// Fails if `dir` cannot be created or read.
     pub fn open(dir: &Path, quota_bytes: u64) -> io::Result<Self> {
         // `trim` chooses better than a plain LRU order.
         let caches = Self(Arc::new(Cache { quota_bytes, ..Cache::open(dir, u64::MAX)? }));
